@@ -2,19 +2,16 @@
 
 use features::backup::{Archive, Key, Location};
 
-use super::{Exit, Flag, Invocation, Kind, note};
+use super::{Exit, Flag, Invocation, note, switch, text_flag};
 
 pub(crate) const URL: Flag =
-    Flag::new("backup-url", Kind::Text(""), "Directory or URL of the backup, as configured on the members");
-pub(crate) const KEY_FILE: Flag =
-    Flag::new("backup-key-file", Kind::Text(""), "File with the key of an encrypted backup");
+    text_flag("backup-url", "Directory or URL of the backup, as configured on the members");
+pub(crate) const KEY_FILE: Flag = text_flag("backup-key-file", "File with the key of an encrypted backup");
 pub(crate) const CA_FILE: Flag =
-    Flag::new("backup-ca-file", Kind::Text(""), "PEM file of the CAs that the object store is verified with");
-pub(crate) const IGNORE_CLOCK_JUMPS: Flag = Flag::new(
-    "ignore-clock-jumps",
-    Kind::Bool(false),
-    "Take --to-time as the member's clock showed it, even if that clock jumped",
-);
+    text_flag("backup-ca-file", "PEM file of the CAs that the object store is verified with");
+pub(crate) const HISTORY: Flag = text_flag("history", "The history of the backup, if it has several");
+pub(crate) const IGNORE_CLOCK_JUMPS: Flag =
+    switch("ignore-clock-jumps", "Take --to-time as the member's clock showed it, even if that clock jumped");
 
 /// The command must have the first three flags, and `--history`.
 pub(crate) fn open(invocation: &Invocation<'_>) -> Result<Archive, Exit> {

@@ -4,7 +4,7 @@ use base::text::{format_duration, quote};
 use clap::{Arg, ArgAction};
 use clap_complete::Shell;
 
-use super::{Action, Command, Exit, Flag, Group, Invocation, Kind, usage_error, write_out};
+use super::{Command, Exit, Flag, Invocation, Kind, usage_error, write_out};
 
 pub(crate) const COMPLETION: Command = Command {
     usage: "completion [bash|zsh|fish|powershell]",
@@ -48,10 +48,8 @@ PowerShell:
   PS> {ctl} completion powershell > {ctl}.ps1
   # and source this file from your PowerShell profile.
 "#,
-    group: Some(Group::Utility),
     is_usage_complete: true,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -114,8 +112,7 @@ fn arguments(usage: &'static str) -> Vec<Arg> {
 }
 
 fn flag(flag: &Flag, own: &dyn Fn(&str) -> String) -> Arg {
-    let arg = Arg::new(flag.name).long(flag.name).help(own(flag.usage));
-    let arg = flag.short.map_or(arg.clone(), |short| arg.short(short));
+    let arg = Arg::new(flag.name).long(flag.name).short(flag.short).help(own(flag.usage));
     let with_value = |default: String, name: &'static str| {
         let arg = arg.clone().value_name(name);
         if default.is_empty() { arg } else { arg.default_value(default) }

@@ -1,15 +1,13 @@
 //! Help and usage texts in cobra's layout.
 
-use super::{Action, Command, Exit, Group, Invocation, Mode, Path, flag_table, write_err, write_out};
+use super::{Command, Exit, Invocation, Mode, Path, flag_table, write_err, write_out};
 
 pub(crate) const HELP: Command = Command {
     usage: "help [command]",
     short: "Help about any command",
     long: "Help provides help for any command in the application.
 Simply type {ctl} help [path to command] for full details.",
-    group: Some(Group::Utility),
-    action: Action::Run(help_of),
-    ..Command::EMPTY
+    ..Command::running(help_of)
 };
 
 fn help_of(invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -22,11 +20,15 @@ fn help_of(invocation: Invocation<'_>) -> Result<(), Exit> {
         write_err(&format!("Unknown help topic [`{topic}`]\n{}", usage(&root)));
         return Ok(());
     }
-    write_out(help(&path).as_bytes());
+    print(&path)
+}
+
+pub(super) fn print(path: &Path) -> Result<(), Exit> {
+    write_out(help(path));
     Ok(())
 }
 
-pub(crate) fn help(path: &Path) -> String {
+fn help(path: &Path) -> String {
     if path.program.is_etcdutl() {
         return usage(path);
     }
@@ -52,7 +54,7 @@ fn has_options_command(path: &Path) -> bool {
 pub(crate) fn usage(path: &Path) -> String {
     let command = path.command();
     let mut out = String::from("Usage:\n");
-    if matches!(command.action, Action::Run(_)) {
+    if command.run.is_some() {
         let flags = if command.is_usage_complete { "" } else { " [flags]" };
         let arguments = &command.usage[command.name().len()..];
         out += &format!("  {}{arguments}{flags}\n", path.names());
@@ -94,13 +96,15 @@ fn list_subcommands(out: &mut String, path: &Path) {
     let width = command.subcommands.iter().map(|c| c.name().len()).fold(11, usize::max);
     let entry =
         |c: &Command| format!("  {:<width$} {}\n", c.name(), c.short.replace("{ctl}", path.program.name));
-    if present.iter().all(|c| c.group.is_none()) {
+    if command.groups.is_empty() {
         out.push_str("\nAvailable Commands:\n");
         out.extend(present.into_iter().map(entry));
         return;
     }
-    for (group, title) in Group::ALL {
+    for (title, names) in command.groups {
         *out += &format!("\n{title}\n");
-        out.extend(present.iter().copied().filter(|c| c.group == Some(group)).map(entry));
+        out.extend(
+            present.iter().copied().filter(|c| names.split(' ').any(|name| name == c.name())).map(entry),
+        );
     }
 }

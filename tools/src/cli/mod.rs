@@ -10,11 +10,12 @@ mod tree;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use base::text;
-pub(crate) use output::{Progress, note, printable, write_err, write_out};
+pub(crate) use output::{Format, Progress, note, printable, write_err, write_line, write_out};
 pub(crate) use server_base::pflag::{Flag, FlagError, Flags, Kind, flag_table};
-pub(crate) use tree::{Action, Arguments, Command, Group, Invocation, Mode, Path, Program, Removed};
+pub(crate) use tree::{Arguments, Command, Invocation, Mode, Path, Program, Removed};
 
 pub(crate) const WRITE_OUT: Flag = Flag::with_short(
     "write-out",
@@ -22,6 +23,21 @@ pub(crate) const WRITE_OUT: Flag = Flag::with_short(
     Kind::Text("simple"),
     "set the output format (fields, json, protobuf, simple, table)",
 );
+
+/// A boolean flag that is off by default.
+pub(crate) const fn switch(name: &'static str, usage: &'static str) -> Flag {
+    Flag::new(name, Kind::Bool(false), usage)
+}
+
+/// A flag whose text is empty by default.
+pub(crate) const fn text_flag(name: &'static str, usage: &'static str) -> Flag {
+    Flag::new(name, Kind::Text(""), usage)
+}
+
+pub(crate) fn duration(flags: &Flags, name: &str) -> Result<Duration, Exit> {
+    let nanos = u64::try_from(flags.duration(name));
+    nanos.map(Duration::from_nanos).map_err(|_| Exit::bad_args(format_args!("--{name} must not be negative")))
+}
 
 /// Runs one command line. The first of `args` is the name of the binary.
 ///
@@ -41,14 +57,9 @@ pub(crate) fn main(
         false => Program { name, mode: Mode::Native },
     };
     let root = root.etcd_variant.filter(|_| is_etcd_name).unwrap_or(root);
-    let code = match run(program, root, &args) {
-        Ok(()) => Code::Success,
-        Err(exit) => {
-            write_err(&exit.text);
-            exit.code
-        }
-    };
-    ExitCode::from(code.number())
+    let Err(exit) = run(program, root, &args) else { return ExitCode::SUCCESS };
+    write_err(&exit.text);
+    ExitCode::from(exit.code.number())
 }
 
 pub(crate) fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -> Result<(), Exit> {
@@ -61,7 +72,7 @@ pub(crate) fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -
     let (path, rest) = Path::find(program, root, typed);
     let command = path.command();
     // Below the root, etcd's tools print their help for an unknown command and exit with 0.
-    let needs_subcommand = program.mode == Mode::Native && matches!(command.action, Action::Overview);
+    let needs_subcommand = program.mode == Mode::Native && command.run.is_none();
     if (path.commands.len() == 1 || needs_subcommand)
         && let Some(&unknown) = path.positionals(&rest).first()
     {
@@ -73,10 +84,7 @@ pub(crate) fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -
     let mut flags = path.flags();
     let args = match flags.parse(&rest) {
         Ok(args) => args,
-        Err(FlagError::Help) => {
-            write_out(help::help(&path).as_bytes());
-            return Ok(());
-        }
+        Err(FlagError::Help) => return help::print(&path),
         Err(FlagError::Bad(why)) => {
             return Err(usage_error(&path, &(why + &tree::flag_advice(&path, &rest))));
         }
@@ -88,12 +96,9 @@ pub(crate) fn run(program: Program, root: &'static Command, typed: &[Vec<u8>]) -
         let (names, word) = (path.names(), text::quote(word));
         return Err(Exit::bad_args(format!("\"{names}\" takes no arguments, and was given {word}")));
     }
-    match command.action {
-        Action::Run(run) => run(Invocation { path: &path, flags, args, raw: typed }),
-        Action::Overview => {
-            write_out(help::help(&path).as_bytes());
-            Ok(())
-        }
+    match command.run {
+        Some(run) => run(Invocation { path: &path, flags, args, raw: typed }),
+        None => help::print(&path),
     }
 }
 
@@ -130,7 +135,6 @@ pub(crate) fn os_error(error: &std::io::Error) -> String {
 /// etcd's exit codes, plus `Undecided`, `Incomplete` and `MayBeOld`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
-    Success,
     Error,
     BadConnection,
     /// `check` or `inspect` could not reach a verdict. Exit code 1 is reserved for corruption there.
@@ -152,7 +156,6 @@ pub(crate) enum Code {
 impl Code {
     pub(crate) fn number(self) -> u8 {
         match self {
-            Code::Success => 0,
             Code::Error => 1,
             Code::BadConnection | Code::Undecided => 2,
             Code::InvalidInput => 3,

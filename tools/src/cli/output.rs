@@ -1,16 +1,61 @@
-//! Writes to stdout and stderr.
+//! Writes to stdout and stderr, and names the formats of `--write-out`.
 
 use std::io::{IsTerminal as _, Write};
 use std::time::{Duration, Instant};
 
-use super::Code;
+use super::{Code, Exit};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    Simple,
+    Fields,
+    Json,
+    Protobuf,
+    Table,
+}
+
+impl Format {
+    pub(crate) fn parse(name: &str) -> Result<Format, Exit> {
+        Ok(match name {
+            "simple" => Format::Simple,
+            "fields" => Format::Fields,
+            "json" => Format::Json,
+            "protobuf" => Format::Protobuf,
+            "table" => Format::Table,
+            _ => return Err(Exit::new(Code::BadFeature, "unsupported output format")),
+        })
+    }
+
+    pub(crate) fn unsupported(self) -> Exit {
+        let name = format!("{self:?}").to_lowercase();
+        Exit::new(Code::BadFeature, format!("{name} not supported as output format"))
+    }
+
+    /// For a command that has only JSON and one text, which is a table.
+    pub(crate) fn is_json(self) -> Result<bool, Exit> {
+        match self {
+            Format::Simple | Format::Table => Ok(false),
+            Format::Json => Ok(true),
+            Format::Fields | Format::Protobuf => Err(self.unsupported()),
+        }
+    }
+
+    /// For a command that has only the simple format and JSON.
+    pub(crate) fn check_simple_or_json(self) -> Result<(), Exit> {
+        if matches!(self, Format::Simple | Format::Json) { Ok(()) } else { Err(self.unsupported()) }
+    }
+}
 
 /// Writes and flushes. Exits the process if stdout is closed.
-pub(crate) fn write_out(bytes: &[u8]) {
+pub(crate) fn write_out(bytes: impl AsRef<[u8]>) {
     let mut out = std::io::stdout().lock();
-    if out.write_all(bytes).and_then(|()| out.flush()).is_err() {
+    if out.write_all(bytes.as_ref()).and_then(|()| out.flush()).is_err() {
         std::process::exit(i32::from(Code::Error.number()));
     }
+}
+
+pub(crate) fn write_line(text: impl std::fmt::Display) {
+    write_out(format!("{text}\n"));
 }
 
 /// Ignores write errors, which cannot be reported anywhere.

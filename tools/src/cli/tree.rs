@@ -2,34 +2,9 @@
 //!
 //! The tree also has advice for command lines that were written for earlier versions of etcd's tools.
 
+use std::path::PathBuf;
+
 use super::{Code, Exit, Flag, Flags, Kind};
-
-/// The headings under which the help lists commands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Group {
-    KeyValue,
-    ClusterMaintenance,
-    Concurrency,
-    Authentication,
-    Utility,
-}
-
-impl Group {
-    pub(crate) const ALL: [(Group, &'static str); 5] = [
-        (Group::KeyValue, "Key-value commands"),
-        (Group::ClusterMaintenance, "Cluster maintenance commands"),
-        (Group::Concurrency, "Concurrency commands"),
-        (Group::Authentication, "Authentication commands"),
-        (Group::Utility, "Utility commands"),
-    ];
-}
-
-#[derive(Clone, Copy)]
-pub(crate) enum Action {
-    /// Only prints the list of subcommands.
-    Overview,
-    Run(Run),
-}
 
 type Run = fn(Invocation<'_>) -> Result<(), Exit>;
 
@@ -72,7 +47,6 @@ pub(crate) struct Command {
     pub(crate) long: &'static str,
     /// Example command lines. `{ctl}` stands for the name of the binary.
     pub(crate) examples: &'static str,
-    pub(crate) group: Option<Group>,
     pub(crate) flags: &'static [Flag],
     /// The names of those flags that the help omits under etcd's name, because etcd's tool does not have them.
     pub(crate) native_flags: &'static [&'static str],
@@ -82,10 +56,13 @@ pub(crate) struct Command {
     pub(crate) arguments: Arguments,
     /// Do not append `[flags]` to `usage`.
     pub(crate) is_usage_complete: bool,
-    pub(crate) action: Action,
+    /// `None` only prints the list of subcommands.
+    pub(crate) run: Option<Run>,
     pub(crate) usage_error: Code,
     /// Root only: the tree to use under etcd's name, if etcd's tool has fewer commands.
     pub(crate) etcd_variant: Option<&'static Command>,
+    /// Root only: the headings of the help, each with the names of its commands.
+    pub(crate) groups: &'static [(&'static str, &'static str)],
     /// Root only: pairs of a mistake in etcd's help and its replacement in native mode.
     pub(crate) corrections: &'static [(&'static str, &'static str)],
     /// Root only: the commands and flags of earlier versions.
@@ -98,23 +75,28 @@ impl Command {
         short: "",
         long: "",
         examples: "",
-        group: None,
         flags: &[],
         native_flags: &[],
         inherited: &[],
         subcommands: &[],
         arguments: Arguments::Accepted,
         is_usage_complete: false,
-        action: Action::Overview,
+        run: None,
         usage_error: Code::Error,
         etcd_variant: None,
+        groups: &[],
         corrections: &[],
         removed: &[],
     };
 
+    /// The defaults of a command that is more than a list of subcommands.
+    pub(crate) const fn running(run: Run) -> Command {
+        Command { run: Some(run), ..Command::EMPTY }
+    }
+
     /// A command without flags or subcommands.
     pub(crate) const fn new(usage: &'static str, short: &'static str, run: Run) -> Command {
-        Command { usage, short, action: Action::Run(run), ..Command::EMPTY }
+        Command { usage, short, ..Command::running(run) }
     }
 
     pub(crate) fn name(&self) -> &'static str {
@@ -157,8 +139,18 @@ impl Invocation<'_> {
         self.path.program.mode
     }
 
+    /// Fails with `message` unless there are exactly `N` arguments.
+    pub(crate) fn arguments<const N: usize>(&self, message: &str) -> Result<[Vec<u8>; N], Exit> {
+        self.args.clone().try_into().map_err(|_| Exit::bad_args(message))
+    }
+
     pub(crate) fn reject_arguments(&self, message: &str) -> Result<(), Exit> {
-        if self.args.is_empty() { Ok(()) } else { Err(Exit::bad_args(message)) }
+        self.arguments::<0>(message).map(drop)
+    }
+
+    /// `None` if the flag is empty.
+    pub(crate) fn path_flag(&self, name: &str) -> Option<PathBuf> {
+        Some(self.flags.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from)
     }
 }
 
@@ -252,11 +244,11 @@ pub(crate) fn suggestions(root: &Command, typed: &str) -> Vec<&'static str> {
     let close = |name: &&str| {
         strsim::levenshtein(&lower, &name.to_lowercase()) <= 2 || name.to_lowercase().starts_with(&lower)
     };
+    // cobra never suggests help.
     root.subcommands
         .iter()
-        // cobra never suggests help.
-        .filter(|command| command.name() != "help")
         .map(|command| command.name())
+        .filter(|name| *name != "help")
         .filter(close)
         .collect()
 }

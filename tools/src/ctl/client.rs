@@ -12,13 +12,13 @@ use prost::Message;
 use server_base::admin_api::gravenpb;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::dial::{Connection, Dialer};
 use super::log;
 use super::renewal::{Backoff, Renewal};
 use super::settings::{Identity, Settings};
-use crate::cli::{Code, Exit, write_err};
+use crate::cli::{Code, Exit, printable, write_err};
 
 /// A connection that has lasted this long resets the backoff of its endpoint.
 const STABLE_CONNECTION: Duration = Duration::from_secs(2);
@@ -34,17 +34,10 @@ pub(crate) enum Retry {
 }
 
 /// A failed call. `Display` gives etcdctl's text.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) enum CallError {
     TimedOut,
-    Status(StatusText),
-}
-
-/// A gRPC status.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct StatusText {
-    pub(crate) code: tonic::Code,
-    pub(crate) message: String,
+    Status(Status),
 }
 
 impl From<Status> for CallError {
@@ -52,11 +45,9 @@ impl From<Status> for CallError {
         let message = status.message();
         CallError::Status(if std::error::Error::source(&status).is_some() {
             // The connection broke; tonic reports that under various codes. A status from the server has no source.
-            let message = format!("error reading from server: {message}");
-            StatusText { code: tonic::Code::Unavailable, message }
+            Status::unavailable(format!("error reading from server: {message}"))
         } else {
-            too_large(message)
-                .unwrap_or_else(|| StatusText { code: status.code(), message: message.to_owned() })
+            too_large(message).unwrap_or(status)
         })
     }
 }
@@ -68,43 +59,57 @@ impl From<CallError> for Exit {
 }
 
 impl CallError {
-    pub(crate) fn is_unavailable(&self) -> bool {
-        matches!(self, CallError::Status(StatusText { code: tonic::Code::Unavailable, .. }))
+    pub(crate) fn has_code(&self, code: tonic::Code) -> bool {
+        matches!(self, CallError::Status(status) if status.code() == code)
     }
 
     pub(crate) fn has_message(&self, text: &str) -> bool {
-        matches!(self, CallError::Status(status) if status.message == text)
+        matches!(self, CallError::Status(status) if status.message() == text)
+    }
+
+    /// The text for a terminal, after a call that only Graven has. `lack` says what other servers lack.
+    pub(crate) fn explain(&self, lack: &str) -> String {
+        match self.has_code(tonic::Code::Unimplemented) {
+            true => format!("the server {lack}: it is etcd or a proxy"),
+            false => printable(self.to_string()),
+        }
     }
 }
 
 /// Translates tonic's error for a response above `--max-recv-bytes` into that of grpc-go.
-fn too_large(message: &str) -> Option<StatusText> {
+fn too_large(message: &str) -> Option<Status> {
     let numbers =
         message.strip_prefix("Error, decoded message length too large: found ")?.strip_suffix(" bytes")?;
     let (size, limit) = numbers.split_once(" bytes, the limit is: ")?;
-    let message = format!("grpc: received message larger than max ({size} vs. {limit})");
-    Some(StatusText { code: tonic::Code::ResourceExhausted, message })
+    Some(Status::resource_exhausted(format!("grpc: received message larger than max ({size} vs. {limit})")))
 }
 
 impl std::fmt::Display for CallError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            CallError::TimedOut => f.write_str("context deadline exceeded"),
+        let CallError::Status(status) = self else { return f.write_str("context deadline exceeded") };
+        match (status.code(), status.message()) {
             // etcdctl prints etcd's own errors without the gRPC prefix.
-            CallError::Status(status) if status.message.starts_with("etcdserver: ") => {
-                f.write_str(&status.message)
-            }
-            CallError::Status(StatusText { code, message }) => {
-                // tonic names all other codes as grpc-go does.
-                let code = if *code == tonic::Code::Ok { "OK".to_owned() } else { format!("{code:?}") };
-                write!(f, "rpc error: code = {code} desc = {message}")
-            }
+            (_, message) if message.starts_with("etcdserver: ") => f.write_str(message),
+            (tonic::Code::Ok, message) => write!(f, "rpc error: code = OK desc = {message}"),
+            // tonic names all other codes as grpc-go does.
+            (code, message) => write!(f, "rpc error: code = {code:?} desc = {message}"),
         }
     }
 }
 
 /// `None` means no deadline.
 pub(crate) type Deadline = Option<Instant>;
+
+/// `None` if the deadline passes first.
+pub(crate) async fn before<T>(deadline: Deadline, work: impl Future<Output = T>) -> Option<T> {
+    let Some(deadline) = deadline else { return Some(work.await) };
+    tokio::time::timeout_at(deadline.into(), work).await.ok()
+}
+
+/// For a stream that the server never ends by itself.
+pub(crate) async fn next_message<T>(stream: &mut Streaming<T>) -> Result<T, Status> {
+    stream.message().await?.ok_or_else(|| Status::unavailable("transport is closing"))
+}
 
 #[derive(Clone, Default)]
 struct EndpointState {
@@ -155,7 +160,7 @@ services!(
 
 /// Connects to the endpoints on demand.
 pub(crate) struct Client {
-    settings: Settings,
+    pub(crate) settings: Settings,
     pub(crate) dialer: Dialer,
     /// One for each endpoint.
     states: RefCell<Vec<EndpointState>>,
@@ -171,10 +176,6 @@ impl Client {
     /// Reads certificates and keys, but does not connect.
     pub(crate) fn new(settings: Settings) -> Result<Client, Exit> {
         let dialer = Dialer::new(&settings.security)?;
-        Client::with_dialer(settings, dialer)
-    }
-
-    fn with_dialer(settings: Settings, dialer: Dialer) -> Result<Client, Exit> {
         if settings.endpoints.is_empty() {
             return Err(Exit::new(Code::BadConnection, "etcdclient: no available endpoints"));
         }
@@ -182,24 +183,25 @@ impl Client {
             Identity::Token(token) => Some(token.clone()),
             Identity::Anonymous | Identity::User { .. } => None,
         };
-        let states = RefCell::new(vec![EndpointState::default(); settings.endpoints.len()]);
-        Ok(Client {
+        Ok(Client::unconnected(settings, dialer, token))
+    }
+
+    fn unconnected(settings: Settings, dialer: Dialer, token: Option<String>) -> Client {
+        Client {
+            states: RefCell::new(vec![EndpointState::default(); settings.endpoints.len()]),
             settings,
             dialer,
-            states,
             preferred: Cell::new(0),
             token: RefCell::new(token),
             token_issued_at: Cell::new(Instant::now()),
             last_error: RefCell::default(),
-        })
+        }
     }
 
     /// A client with the same settings and token for a single endpoint.
-    pub(crate) fn to_endpoint(&self, endpoint: &str) -> Result<Client, Exit> {
+    pub(crate) fn to_endpoint(&self, endpoint: &str) -> Client {
         let settings = Settings { endpoints: vec![endpoint.to_owned()], ..self.settings.clone() };
-        let client = Client::with_dialer(settings, self.dialer.clone())?;
-        client.token.replace(self.token.borrow().clone());
-        Ok(client)
+        Client::unconnected(settings, self.dialer.clone(), self.token())
     }
 
     /// The configured or discovered endpoints.
@@ -212,13 +214,9 @@ impl Client {
         self.token.borrow().clone()
     }
 
-    pub(crate) fn max_receive_bytes(&self) -> usize {
-        self.settings.max_receive_bytes
-    }
-
     /// A generated client that honors `--max-recv-bytes`.
     pub(crate) fn service<S: Service>(&self, channel: Channel) -> S {
-        S::open(channel, self.max_receive_bytes())
+        S::open(channel, self.settings.max_receive_bytes)
     }
 
     /// Logs in if there is a user with a password. Also succeeds if the cluster has authentication disabled.
@@ -293,7 +291,7 @@ impl Client {
             return Ok(());
         }
         let message = format!("trying to send message larger than max ({size} vs. {limit})");
-        Err(CallError::Status(StatusText { code: tonic::Code::ResourceExhausted, message }))
+        Err(CallError::Status(Status::resource_exhausted(message)))
     }
 
     /// Sends `request` with a method of a generated client, such as `KvClient::range`.
@@ -330,7 +328,7 @@ impl Client {
         let mut renewal = Renewal::default();
         loop {
             match self.call_with_token(retry, deadline, &send).await {
-                Err(CallError::Status(status)) if renewal.may_cure(self, &status.message) => {
+                Err(CallError::Status(status)) if renewal.may_cure(self, status.message()) => {
                     renewal.log_in(self, deadline).await?;
                 }
                 result => return result,
@@ -356,7 +354,8 @@ impl Client {
                 // A member that cannot keep up has not proposed the write, so another member may take it.
                 let tries_next = failure.has_message("there is no connection available")
                     && other_endpoints.next().is_some();
-                if !failure.is_unavailable() || retry == Retry::No && rejection.is_none() && !tries_next {
+                let is_unsafe = retry == Retry::No && rejection.is_none() && !tries_next;
+                if is_unsafe || !failure.has_code(tonic::Code::Unavailable) {
                     return Err(failure);
                 }
                 *self.last_error.borrow_mut() = rejection.unwrap_or_else(|| failure.to_string());
@@ -377,8 +376,7 @@ impl Client {
 
     /// Makes one attempt to connect to the first endpoint.
     pub(crate) async fn dial(&self) -> Result<Connection, String> {
-        let endpoint = &self.settings.endpoints[0];
-        self.dialer.dial(endpoint, endpoint, &self.settings).await
+        self.dialer.dial(0, &self.settings).await
     }
 
     /// Waits for a connection, without a deadline. Returns the index of the endpoint and the channel.
@@ -408,8 +406,7 @@ impl Client {
         if connection.is_some() || retry_at.is_some_and(|retry_at| Instant::now() < retry_at) {
             return connection.map(|(connection, _)| connection);
         }
-        let endpoints = &self.settings.endpoints;
-        let dialed = self.dialer.dial(&endpoints[at], &endpoints[0], &self.settings).await;
+        let dialed = self.dialer.dial(at, &self.settings).await;
         let state = &mut self.states.borrow_mut()[at];
         match dialed {
             Ok(connection) => Some(state.connection.insert((connection, Instant::now())).0.clone()),

@@ -1,11 +1,12 @@
 //! Sends many independent writes at once, so that they share round trips and the member's disk writes.
 
 use api::etcdserverpb::kv_client::KvClient;
+use futures_util::future::join_all;
 use prost::Message;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::client::{Client, Deadline};
+use super::client::{Client, Deadline, before};
 
 /// Limits for the callers, so that all calls of a batch complete within one deadline.
 pub(crate) const MAX_CALLS: usize = 128;
@@ -15,34 +16,50 @@ pub(crate) const MAX_CALLS_BYTES: usize = 512 << 10;
 ///
 /// `None` means a failure, whose outcome may be unknown. The caller repeats those with [`Client::call`], one at a time,
 /// so that there is only one reconnect or login.
-pub(crate) async fn try_concurrently<M: Message, T: Send + 'static, F>(
+pub(crate) async fn try_concurrently<M: Message + Clone, T>(
     client: &Client,
     deadline: Deadline,
-    messages: Vec<M>,
-    send: impl Fn(KvClient<Channel>, Request<M>) -> F,
-) -> Vec<Option<T>>
-where
-    F: Future<Output = Result<Response<T>, Status>> + Send + 'static,
-{
-    let mut responses: Vec<Option<T>> = messages.iter().map(|_| None).collect();
-    let work = async {
-        let (_, channel) = client.connected().await;
-        let mut calls = tokio::task::JoinSet::new();
-        for (at, message) in messages.into_iter().enumerate() {
-            if client.check_size(&message).is_ok() {
-                let call = send(client.service(channel.clone()), client.request(message, deadline));
-                calls.spawn(async move { (at, call.await) });
-            }
-        }
-        while let Some(ended) = calls.join_next().await {
-            if let Ok((at, Ok(response))) = ended {
-                responses[at] = Some(response.into_inner());
-            }
-        }
+    method: impl AsyncFn(&mut KvClient<Channel>, Request<M>) -> Result<Response<T>, Status>,
+    messages: &[M],
+) -> Vec<Option<T>> {
+    let connected = before(deadline, client.connected()).await;
+    let call = async |message: &M| {
+        client.check_size(message).ok()?;
+        let mut kv = client.service(connected.as_ref()?.1.clone());
+        let response = before(deadline, method(&mut kv, client.request(message.clone(), deadline))).await?;
+        response.ok().map(Response::into_inner)
     };
-    match deadline {
-        Some(deadline) => _ = tokio::time::timeout_at(deadline.into(), work).await,
-        None => work.await,
+    join_all(messages.iter().map(call)).await
+}
+
+/// Splits the items into batches within these limits. Each batch has at least one item.
+pub(crate) fn batches<T>(
+    items: impl IntoIterator<Item = T>,
+    size: impl Fn(&T) -> usize,
+    max_items: usize,
+    max_bytes: usize,
+) -> impl Iterator<Item = Vec<T>> {
+    let mut items = items.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let mut batch = vec![items.next()?];
+        let mut bytes = size(&batch[0]);
+        while let Some(item) =
+            items.next_if(|item| batch.len() < max_items && bytes + size(item) <= max_bytes)
+        {
+            bytes += size(&item);
+            batch.push(item);
+        }
+        Some(batch)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_ends_at_either_limit_and_is_never_empty() {
+        let found = Vec::from_iter(batches([1, 1, 1, 1, 9, 11, 0, 5, 6], |size| *size, 3, 10));
+        assert_eq!(found, [&[1, 1, 1][..], &[1, 9], &[11], &[0, 5], &[6]]);
     }
-    responses
 }

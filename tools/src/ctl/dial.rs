@@ -15,9 +15,9 @@ use net::discovery::{Address, Stream, Target};
 use net::tls;
 use net::tls::io_error_text;
 use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
 use super::settings::{Security, Settings};
@@ -48,6 +48,10 @@ impl Dialer {
         Ok(Dialer { tls: security.open()?, server_name: security.server_name.clone() })
     }
 
+    pub(crate) fn server_name(&self, address: &Address) -> ServerName<'static> {
+        tls::server_name(self.server_name.as_deref().unwrap_or_else(|| address.server_name()))
+    }
+
     /// The TLS configuration for an endpoint. An endpoint without a scheme uses that of the first endpoint.
     pub(crate) fn tls(
         &self,
@@ -62,15 +66,9 @@ impl Dialer {
         }
     }
 
-    /// # Errors
-    /// The reason why the connection failed.
-    pub(crate) async fn dial(
-        &self,
-        endpoint: &str,
-        first: &str,
-        settings: &Settings,
-    ) -> Result<Connection, String> {
-        let address = Address::parse(endpoint)?;
+    /// Connects to the endpoint with this index. The error is the reason why that failed.
+    pub(crate) async fn dial(&self, at: usize, settings: &Settings) -> Result<Connection, String> {
+        let (address, first) = (Address::parse(&settings.endpoints[at])?, &settings.endpoints[0]);
         // An invalid first endpoint has no effect on the scheme.
         let tls = self.tls(&address, Address::parse(first).as_ref().unwrap_or(&address))?;
         let uri = match (&address.place, &tls) {
@@ -86,30 +84,16 @@ impl Dialer {
             .keep_alive_timeout(settings.keepalive_timeout)
             .tcp_nodelay(true);
         let preface = Preface::default();
-        let connected = match tls {
-            None => {
-                preface.get_or_init(|| Ok(()));
-                match address.place {
-                    Target::Socket(_) => endpoint.connect().await,
-                    // tonic's own connector finds fewer host names than Go does.
-                    place @ Target::Host(_) => {
-                        let connect = move |_| {
-                            let place = place.clone();
-                            async move { place.connect().await.map(TokioIo::new) }
-                        };
-                        endpoint.connect_with_connector(tower::service_fn(connect)).await
-                    }
-                }
-            }
-            Some(config) => {
-                let name =
-                    tls::server_name(self.server_name.as_deref().unwrap_or_else(|| address.server_name()));
-                let (place, shared) = (address.place, preface.clone());
-                let connect = move |_| {
-                    let (place, config, name) = (place.clone(), config.clone(), name.clone());
-                    let preface = shared.clone();
-                    async move { handshake(&place, config, name, preface).await.map(TokioIo::new) }
-                };
+        let tls = tls.map(|config| (TlsConnector::from(config), self.server_name(&address)));
+        if tls.is_none() {
+            preface.get_or_init(|| Ok(()));
+        }
+        let connected = match (address.place, tls) {
+            (Target::Socket(_), None) => endpoint.connect().await,
+            // tonic's own connector finds fewer host names than Go does.
+            (place, tls) => {
+                let preface = preface.clone();
+                let connect = move |_| open_stream(place.clone(), tls.clone(), preface.clone());
                 endpoint.connect_with_connector(tower::service_fn(connect)).await
             }
         };
@@ -135,17 +119,17 @@ fn system_config() -> Result<Arc<ClientConfig>, String> {
     CONFIG.get_or_init(read).clone()
 }
 
-async fn handshake(
-    place: &Target,
-    config: Arc<ClientConfig>,
-    name: rustls::pki_types::ServerName<'static>,
+async fn open_stream(
+    place: Target,
+    tls: Option<(TlsConnector, ServerName<'static>)>,
     preface: Preface,
-) -> io::Result<PrefaceStream<TlsStream<Box<dyn Stream>>>> {
+) -> io::Result<TokioIo<Box<dyn Stream>>> {
     let stream = place.connect().await?;
-    let stream = TlsConnector::from(config).connect(name, stream).await.map_err(|error| {
+    let Some((connector, name)) = tls else { return Ok(TokioIo::new(stream)) };
+    let stream = connector.connect(name, stream).await.map_err(|error| {
         io::Error::other(format!("transport: authentication handshake failed: {}", io_error_text(&error)))
     })?;
-    Ok(PrefaceStream { stream, preface })
+    Ok(TokioIo::new(Box::new(PrefaceStream { stream, preface })))
 }
 
 /// Records the outcome of the first read.

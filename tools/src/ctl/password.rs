@@ -19,7 +19,7 @@ pub(crate) fn prompt(prompt: &str, mode: Mode) -> Result<String, Exit> {
     // A prompt on redirected stdout would become part of the command's output.
     let print = |text: &str| match mode {
         Mode::Native if !io::stdout().is_terminal() => write_err(text),
-        _ => write_out(text.as_bytes()),
+        _ => write_out(text),
     };
     print(prompt);
     let echo_off = EchoOff::begin();

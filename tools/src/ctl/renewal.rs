@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::client::{CallError, Client, Deadline};
+use super::client::{CallError, Client, Deadline, before};
 
 /// Limits how often a client logs in again while users and roles keep changing.
 const MAX_RENEWALS: u32 = 10;
@@ -40,15 +40,11 @@ impl Renewal {
         let mut must_wait = self.count > 0 && client.has_password();
         loop {
             if must_wait {
-                let retry_at = std::time::Instant::now() + self.backoff.next_delay();
-                tokio::time::sleep_until(deadline.map_or(retry_at, |deadline| deadline.min(retry_at)).into())
-                    .await;
+                before(deadline, tokio::time::sleep(self.backoff.next_delay())).await;
             }
             match client.log_in(deadline).await {
-                Err(CallError::Status(status))
-                    if [TOO_MANY_REQUESTS, OLD_REVISION].contains(&&*status.message) =>
-                {
-                    must_wait = true;
+                Err(busy) if busy.has_message(TOO_MANY_REQUESTS) || busy.has_message(OLD_REVISION) => {
+                    must_wait = true
                 }
                 result => {
                     self.count += 1;

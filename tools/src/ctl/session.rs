@@ -6,9 +6,9 @@ use tonic::{Request, Response, Status};
 
 use super::client::{CallError, Client, Deadline, Retry, Service};
 use super::password;
-use super::print::{Format, Output, Style};
+use super::print::{Output, Style};
 use super::settings::{self, Settings};
-use crate::cli::{Exit, Flag, Flags, Invocation, Mode, write_err};
+use crate::cli::{Exit, Flag, Flags, Format, Invocation, Mode, write_err, write_out};
 
 /// A snapshot cannot be resumed. After a pause of a slow link, the response to a ping follows megabytes of it.
 const SAVE_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -16,8 +16,6 @@ const SAVE_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) style: Style,
-    pub(crate) dial_timeout: Duration,
-    pub(crate) command_timeout: Duration,
     runtime: tokio::runtime::Runtime,
 }
 
@@ -57,15 +55,8 @@ impl Session {
             settings.endpoints = discovered;
         }
         let format = Format::parse(flags.text("write-out"))?;
-        Ok(Session {
-            dial_timeout: settings.dial_timeout,
-            client: Client::new(settings)?,
-            style: Style { hex: flags.bool("hex"), mode, ..Style::of(format) },
-            command_timeout: Duration::from_nanos(
-                u64::try_from(flags.duration("command-timeout")).unwrap_or(0),
-            ),
-            runtime,
-        })
+        let style = Style { hex: flags.bool("hex"), mode, ..Style::of(format) };
+        Ok(Session { client: Client::new(settings)?, style, runtime })
     }
 
     /// For cluster changes. Rejects an unsupported output format first; etcdctl fails only after making the change.
@@ -78,7 +69,7 @@ impl Session {
     }
 
     pub(crate) fn deadline(&self) -> Deadline {
-        Some(Instant::now() + self.command_timeout)
+        Some(Instant::now() + self.client.settings.command_timeout)
     }
 
     pub(crate) fn run<T>(&self, work: impl Future<Output = T>) -> T {
@@ -95,8 +86,9 @@ impl Session {
         self.run(self.client.unary(retry, self.deadline(), method, request))
     }
 
+    /// Unhealthy endpoints may go to stderr.
     pub(crate) fn print(&self, output: &Output) -> Result<(), Exit> {
-        self.style.print(output)
+        self.style.render(output).map(write_out)
     }
 }
 

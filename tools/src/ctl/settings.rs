@@ -11,27 +11,22 @@ use net::tls;
 use rustls::ClientConfig;
 
 use super::log;
-use crate::cli::{Code, Exit, Flag, Flags, Kind, Mode, WRITE_OUT, write_err};
+use crate::cli::{Code, Exit, Flag, Flags, Kind, Mode, WRITE_OUT, switch, text_flag, write_err};
 
 /// Sorted by name, as `options` lists them.
 pub(crate) static GLOBAL: [Flag; 21] = [
-    Flag::new(
+    text_flag(
         "auth-jwt-token",
-        Kind::Text(""),
         "JWT token used for authentication (if this option is used, --user and --password should not be set)",
     ),
-    Flag::new(
-        "cacert",
-        Kind::Text(""),
-        "verify certificates of TLS-enabled secure servers using this CA bundle",
-    ),
-    Flag::new("cert", Kind::Text(""), "identify secure client using this TLS certificate file"),
+    text_flag("cacert", "verify certificates of TLS-enabled secure servers using this CA bundle"),
+    text_flag("cert", "identify secure client using this TLS certificate file"),
     Flag::new(
         "command-timeout",
         Kind::Duration(5_000_000_000),
         "timeout for short running command (excluding dial timeout)",
     ),
-    Flag::new("debug", Kind::Bool(false), "enable client-side debug logging"),
+    switch("debug", "enable client-side debug logging"),
     Flag::new("dial-timeout", Kind::Duration(2_000_000_000), "dial timeout for client connections"),
     Flag::with_short(
         "discovery-srv",
@@ -39,23 +34,22 @@ pub(crate) static GLOBAL: [Flag; 21] = [
         Kind::Text(""),
         "domain name to query for SRV records describing cluster endpoints",
     ),
-    Flag::new("discovery-srv-name", Kind::Text(""), "service name to query when using DNS discovery"),
+    text_flag("discovery-srv-name", "service name to query when using DNS discovery"),
     Flag::new("endpoints", Kind::List(&["127.0.0.1:2379"]), "gRPC endpoints"),
-    Flag::new("hex", Kind::Bool(false), "print byte strings as hex encoded strings"),
+    switch("hex", "print byte strings as hex encoded strings"),
     Flag::new(
         "insecure-discovery",
         Kind::Bool(true),
         "accept insecure SRV records describing cluster endpoints",
     ),
-    Flag::new(
+    switch(
         "insecure-skip-tls-verify",
-        Kind::Bool(false),
         "skip server certificate verification (CAUTION: this option should be enabled only for testing purposes)",
     ),
     Flag::new("insecure-transport", Kind::Bool(true), "disable transport security for client connections"),
     Flag::new("keepalive-time", Kind::Duration(2_000_000_000), "keepalive time for client connections"),
     Flag::new("keepalive-timeout", Kind::Duration(6_000_000_000), "keepalive timeout for client connections"),
-    Flag::new("key", Kind::Text(""), "identify secure client using this TLS key file"),
+    text_flag("key", "identify secure client using this TLS key file"),
     Flag::new(
         "max-recv-bytes",
         Kind::Int(0),
@@ -66,16 +60,11 @@ pub(crate) static GLOBAL: [Flag; 21] = [
         Kind::Int(0),
         "client-side request send limit in bytes (if 0, it defaults to 2.0 MiB (2 * 1024 * 1024).)",
     ),
-    Flag::new(
+    text_flag(
         "password",
-        Kind::Text(""),
         "password for authentication (if this option is used, --user option shouldn't include password)",
     ),
-    Flag::new(
-        "user",
-        Kind::Text(""),
-        "username[:password] for authentication (prompt if password is not supplied)",
-    ),
+    text_flag("user", "username[:password] for authentication (prompt if password is not supplied)"),
     WRITE_OUT,
 ];
 
@@ -89,6 +78,7 @@ pub(crate) enum Identity {
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<String>,
+    pub(crate) command_timeout: Duration,
     pub(crate) dial_timeout: Duration,
     pub(crate) keepalive_time: Duration,
     pub(crate) keepalive_timeout: Duration,
@@ -110,10 +100,7 @@ impl Settings {
         let identity = identity(flags, prompt_password)?;
         // etcdctl retries an invalid endpoint until its deadline and gives no reason.
         if mode == Mode::Native {
-            for endpoint in &endpoints {
-                Address::parse(endpoint)
-                    .map_err(|why| Exit::bad_args(format!("--endpoints {endpoint}: {why}")))?;
-            }
+            endpoints.iter().try_for_each(|endpoint| parse_endpoint(endpoint).map(drop))?;
         }
         let limit = |name, default| match flags.int(name) {
             0 => default,
@@ -122,6 +109,7 @@ impl Settings {
         let duration = |name| Duration::from_nanos(u64::try_from(flags.duration(name)).unwrap_or(0));
         Ok(Settings {
             endpoints,
+            command_timeout: duration("command-timeout"),
             dial_timeout: duration("dial-timeout"),
             keepalive_time: duration("keepalive-time"),
             keepalive_timeout: duration("keepalive-timeout"),
@@ -131,6 +119,10 @@ impl Settings {
             security,
         })
     }
+}
+
+pub(crate) fn parse_endpoint(endpoint: &str) -> Result<Address, Exit> {
+    Address::parse(endpoint).map_err(|why| Exit::bad_args(format!("--endpoints {endpoint}: {why}")))
 }
 
 fn identity(flags: &Flags, prompt_password: impl FnOnce() -> Result<String, Exit>) -> Result<Identity, Exit> {
@@ -283,13 +275,8 @@ pub(crate) fn apply_environment(
                 None => is_watch && WATCH_ONLY.contains(&name.as_str()),
             };
         if !used {
-            let shown = format!("{name}={value}");
-            warnings.push(log::line(
-                "warn",
-                "",
-                "unrecognized environment variable",
-                &[("environment-variable", &shown)],
-            ));
+            let field = ("environment-variable", &*format!("{name}={value}"));
+            warnings.push(log::line("warn", "", "unrecognized environment variable", &[field]));
         }
     }
     Ok(warnings)

@@ -143,10 +143,7 @@ pub(super) fn lock_markers(
     timeout: LockTimeout,
     how: FlockOperation,
 ) -> Result<Vec<File>, String> {
-    let lock = |marker: &PathBuf| {
-        let file = open_regular(marker).map_err(|error| path_error(marker, &error))?;
-        timeout.lock(dir, &file, marker, how).map(|()| file)
-    };
+    let lock = |marker: &PathBuf| timeout.open_and_lock(dir, marker, how);
     let mut locks = files::markers(dir).iter().map(lock).collect::<Result<Vec<_>, _>>()?;
     if how == SHARED {
         locks.extend(timeout.lock_member(dir, &files::member(dir))?);

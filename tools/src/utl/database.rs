@@ -14,16 +14,15 @@ use tempfile::TempDir;
 
 use super::data_dir::{find_wal_dir, path_error};
 use super::lock::{data_dir_of_database, full_paths};
-use crate::cli::{Flag, Invocation, Kind, Mode, write_err};
+use crate::cli::{Flag, Invocation, Mode, switch, text_flag, write_err};
 
-pub(super) const SKIP_LOG: Flag = Flag::new(
+pub(super) const SKIP_LOG: Flag = switch(
     "skip-log",
-    Kind::Bool(false),
     "Read a member's database without its log, and lose the writes since its last checkpoint",
 );
 
 pub(super) const fn wal_dir_flag(name: &'static str) -> Flag {
-    Flag::new(name, Kind::Text(""), "For a member's database: its --wal-dir, if the log is not found")
+    text_flag(name, "For a member's database: its --wal-dir, if the log is not found")
 }
 
 /// Where the log of a member's database is.
@@ -36,11 +35,10 @@ pub(super) struct SourceLog {
 
 impl SourceLog {
     pub(super) fn of(invocation: &Invocation<'_>, wal_dir: &Flag) -> SourceLog {
-        let flags = &invocation.flags;
         SourceLog {
-            wal_dir: Some(flags.text(wal_dir.name)).filter(|dir| !dir.is_empty()).map(PathBuf::from),
+            wal_dir: invocation.path_flag(wal_dir.name),
             wal_dir_flag: wal_dir.name,
-            is_skipped: flags.bool(SKIP_LOG.name),
+            is_skipped: invocation.flags.bool(SKIP_LOG.name),
             mode: invocation.mode(),
         }
     }

@@ -1,6 +1,6 @@
 //! The `export` command: converts a member's data directory into one that etcd can start on.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use base::files::{Contents, OsDisk};
 use etcd_store::convert::{Directories, Export, Exported, Release};
@@ -9,7 +9,7 @@ use etcd_store::etcd::Cluster;
 use super::data_dir::{DataDir, contents, find_wal_dir};
 use super::import::with_advice;
 use super::report::Severity;
-use crate::cli::{Action, Arguments, Command, Exit, Flag, Invocation, Kind, write_err};
+use crate::cli::{Arguments, Command, Exit, Flag, Invocation, Kind, switch, text_flag, write_err};
 
 const VERSIONS: [&str; 3] = ["3.5", "3.6", "3.7"];
 
@@ -21,18 +21,17 @@ With --to, the member's directory is only read and stays usable, and etcd starts
 With --in-place, etcd starts on the same directory, as the same member of the same cluster.
 The export fails if the data exceeds etcd's quota, or the cluster has more learners than etcd allows.",
     flags: &[
-        Flag::new("data-dir", Kind::Text(""), "data directory of the member"),
-        Flag::new("wal-dir", Kind::Text(""), "directory of its log, if it was started with --wal-dir"),
-        Flag::new("to", Kind::Text(""), "data directory to create"),
-        Flag::new("in-place", Kind::Bool(false), "convert the data directory itself, and keep the member's files in member/replaced"),
+        text_flag("data-dir", "data directory of the member"),
+        text_flag("wal-dir", "directory of its log, if it was started with --wal-dir"),
+        text_flag("to", "data directory to create"),
+        switch("in-place", "convert the data directory itself, and keep the member's files in member/replaced"),
         Flag::new(
             "etcd-version",
             Kind::Text("3.7"),
             "version of the etcd that will use it (3.5, 3.6, 3.7); --in-place keeps the cluster version, and checks it if this is set",
         ),
-        Flag::new(
+        switch(
             "force-new-cluster",
-            Kind::Bool(false),
             "export one member of a larger cluster as a single-member cluster, with all entries of its log, a new cluster ID and a far higher revision",
         ),
         Flag::new(
@@ -43,13 +42,12 @@ The export fails if the data exceeds etcd's quota, or the cluster has more learn
         Flag::new("max-learners", Kind::Uint(1), "maximum number of learners that etcd will have"),
     ],
     arguments: Arguments::Rejected,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let flags = &invocation.flags;
-    let path = |name| Some(flags.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let path = |name| invocation.path_flag(name);
     let needed = |name| path(name).ok_or_else(|| Exit::bad_args(format_args!("export needs --{name}")));
     let (data_dir, wal_dir) = (needed("data-dir")?, path("wal-dir"));
     let wal_dir = find_wal_dir(&data_dir, wal_dir.as_deref()).map_err(Exit::error)?;

@@ -3,19 +3,17 @@
 //! The keys come from etcd's database. The later entries of etcd's log are copied unchanged into the new log, and the
 //! member applies them at startup like any other request.
 
-use std::path::PathBuf;
-
 use api::etcdserverpb::InternalRaftRequest;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bcrypt::{BcryptError, Version};
 use bytes::Bytes;
 use etcd_store::etcd;
-use etcd_store::etcd::{Cluster, Directory, State};
+use etcd_store::etcd::{Cluster, Directory};
 use prost::Message as _;
 
 use super::data_dir::reject_half_converted;
-use crate::cli::{Action, Arguments, Command, Exit, Flag, Invocation, Kind, write_err};
+use crate::cli::{Arguments, Command, Exit, Invocation, switch, text_flag, write_err};
 
 pub(super) static IMPORT: Command = Command {
     usage: "import --from {etcd's data directory} --data-dir {new directory} [options]",
@@ -24,30 +22,27 @@ pub(super) static IMPORT: Command = Command {
 users and roles. It does not matter whether etcd was stopped or killed. Its directory is only read and stays usable.
 Later writes to one of the two directories do not reach the other.",
     flags: &[
-        Flag::new("from", Kind::Text(""), "data directory of the etcd"),
-        Flag::new("from-wal-dir", Kind::Text(""), "directory of its log, if etcd was started with --wal-dir"),
-        Flag::new("data-dir", Kind::Text(""), "data directory to create"),
-        Flag::new("wal-dir", Kind::Text(""), "directory to create for the log, if it is not in the data directory"),
-        Flag::new(
+        text_flag("from", "data directory of the etcd"),
+        text_flag("from-wal-dir", "directory of its log, if etcd was started with --wal-dir"),
+        text_flag("data-dir", "data directory to create"),
+        text_flag("wal-dir", "directory to create for the log, if it is not in the data directory"),
+        switch(
             "force-new-cluster",
-            Kind::Bool(false),
             "import one member of a larger cluster as a single-member cluster, with all entries of its log, a new cluster ID and a far higher revision",
         ),
     ],
     arguments: Arguments::Rejected,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
-    let path = |name| Some(invocation.flags.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let path = |name| invocation.path_flag(name);
     let needed = |name| path(name).ok_or_else(|| Exit::bad_args(format_args!("import needs --{name}")));
     let (from, data_dir) = (needed("from")?, needed("data-dir")?);
     let cluster = if invocation.flags.bool("force-new-cluster") { Cluster::Forced } else { Cluster::AsIs };
     reject_half_converted(&from).map_err(Exit::error)?;
     let directory = Directory::open(&from, path("from-wal-dir").as_deref()).map_err(Exit::error)?;
-    let State { member, requests, uncommitted, revisions } =
-        directory.state(cluster).map_err(with_advice).map_err(Exit::error)?;
+    let mut state = directory.state(cluster).map_err(with_advice).map_err(Exit::error)?;
     if let Some(cut) = directory.torn_tail() {
         write_err(&format!(
             "{}: the write at byte {} is torn and was never acknowledged: it is skipped\n",
@@ -61,16 +56,12 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     if directory.has_v2_keys() {
         write_err(&format!("warning: {} has keys of the v2 API, which are not imported\n", from.display()));
     }
-    let requests: Vec<_> =
-        requests.into_iter().map(with_hashed_password).collect::<Result<_, _>>().map_err(Exit::error)?;
-    let later = requests.len();
-    let revision = etcd_store::convert::import(
-        &directory,
-        State { member, requests, uncommitted, revisions },
-        &data_dir,
-        path("wal-dir").as_deref(),
-    )
-    .map_err(Exit::error)?;
+    for request in &mut state.requests {
+        *request = with_hashed_password(request.clone()).map_err(Exit::error)?;
+    }
+    let (later, wal_dir) = (state.requests.len(), path("wal-dir"));
+    let revision =
+        etcd_store::convert::import(&directory, state, &data_dir, wal_dir.as_deref()).map_err(Exit::error)?;
     write_err(&format!(
         "imported {} up to revision {revision} and {later} later requests of its log into {}\n",
         from.display(),

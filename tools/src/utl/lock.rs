@@ -64,6 +64,17 @@ impl LockTimeout {
         ))
     }
 
+    /// `resource` is as in `lock`.
+    pub(crate) fn open_and_lock(
+        self,
+        resource: &Path,
+        path: &Path,
+        how: FlockOperation,
+    ) -> Result<File, String> {
+        let file = open_regular(path).map_err(|error| path_error(path, &error))?;
+        self.lock(resource, &file, path, how).map(|()| file)
+    }
+
     /// Locks `member/` against a program that shares its store with readers, which has only a shared lock on the
     /// markers. `None` if the directory cannot be locked. `resource` is as in `lock`.
     pub(crate) fn lock_member(self, resource: &Path, member: &Path) -> Result<Option<File>, String> {
@@ -122,7 +133,7 @@ pub(super) fn lock_member_of(path: &Path, timeout: LockTimeout) -> Result<Vec<Fi
         let is_segment = file.extension().is_some_and(|ending| ending == "wal");
         // A separate log directory has its own lock.
         if is_segment && dir.join(WAL_LOCK).is_file() {
-            return Ok(vec![lock_file(dir, WAL_LOCK, timeout)?]);
+            return Ok(vec![timeout.open_and_lock(dir, &dir.join(WAL_LOCK), SHARED)?]);
         }
         let member = match dir.parent() {
             Some(member) if is_segment && dir.ends_with("wal") => member,
@@ -134,7 +145,7 @@ pub(super) fn lock_member_of(path: &Path, timeout: LockTimeout) -> Result<Vec<Fi
         }
         // It has another name if `member` is a symlink to it, or if it is mounted there.
         if member.join(MARKER).is_file() {
-            let mut locks = vec![lock_file(member, MARKER, timeout)?];
+            let mut locks = vec![timeout.open_and_lock(member, &member.join(MARKER), SHARED)?];
             locks.extend(timeout.lock_member(member, member)?);
             return Ok(locks);
         }
@@ -156,11 +167,4 @@ pub(super) fn full_paths(path: &Path) -> impl Iterator<Item = PathBuf> {
 fn data_dir_of(member: &Path) -> Option<&Path> {
     let has_marker = |dir: &Path| files::markers(dir).iter().any(|marker| marker.is_file());
     member.parent().filter(|dir| files::member(dir) == member && has_marker(dir))
-}
-
-fn lock_file(dir: &Path, name: &str, timeout: LockTimeout) -> Result<File, String> {
-    let path = dir.join(name);
-    let file = open_regular(&path).map_err(|error| path_error(&path, &error))?;
-    timeout.lock(dir, &file, &path, SHARED)?;
-    Ok(file)
 }

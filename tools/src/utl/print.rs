@@ -1,26 +1,34 @@
-//! Formats a report.
+//! Formats a report, and the single row of `hashkv` and `snapshot status`.
 
 use std::path::Path;
 
 use base::text::byte_size;
 use serde::Serialize;
 
-use super::report::{Database, Finding, Log, Report, SegmentState, Severity, Tree, Verdict, remedy};
+use super::report::{Database, Finding, Log, Report, Tree, Verdict, remedy};
 use crate::cli::table::draw;
+use crate::cli::{Exit, Format, Invocation};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
-    Simple,
-    Json,
+pub(super) fn row_format(invocation: &Invocation<'_>) -> Result<Format, Exit> {
+    match Format::parse(invocation.flags.text("write-out"))? {
+        Format::Protobuf => Err(Format::Protobuf.unsupported()),
+        format => Ok(format),
+    }
 }
 
-impl Format {
-    pub(super) fn parse(name: &str) -> Option<Format> {
-        match name {
-            "simple" | "table" => Some(Format::Simple),
-            "json" => Some(Format::Json),
-            _ => None,
-        }
+/// `format` is from [`row_format`].
+pub(super) fn row(
+    format: Format,
+    value: &impl Serialize,
+    head: &[&str],
+    cells: Vec<String>,
+    fields: impl Iterator<Item = (&'static str, String)>,
+) -> String {
+    match format {
+        Format::Json => json(value),
+        Format::Table => draw(head, &[cells]),
+        Format::Fields => fields.map(|(name, value)| format!("\"{name}\" : {value}\n")).collect(),
+        Format::Simple | Format::Protobuf => cells.join(", ") + "\n",
     }
 }
 
@@ -35,7 +43,7 @@ pub(super) fn check(report: &Report, format: Format) -> String {
         Format::Json => {
             json(&Check { path: &report.path, verdict: report.verdict, findings: &report.findings })
         }
-        Format::Simple => findings(report),
+        _ => findings(report),
     }
 }
 
@@ -58,15 +66,14 @@ fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("plain data always serializes") + "\n"
 }
 
+fn name_in_json(variant: &impl Serialize) -> String {
+    json(variant).trim_matches(['"', '\n']).to_owned()
+}
+
 fn findings(report: &Report) -> String {
     let mut out = String::new();
     for Finding { severity, file, page, offset, reason, remedy } in &report.findings {
-        let severity = match severity {
-            Severity::Note => "note",
-            Severity::Unknown => "unknown",
-            Severity::Rejection => "refusal",
-            Severity::Corruption => "damage",
-        };
+        let severity = name_in_json(severity);
         let page = page.map_or_else(String::new, |page| format!(" page {page}"));
         let offset = offset.map_or_else(String::new, |offset| format!(" offset {offset}"));
         out += &format!("{severity}: {}{page}{offset}: {reason}\n", file.display());
@@ -100,11 +107,7 @@ fn database(out: &mut String, found: &Database) {
                 meta.generation.to_string(),
                 meta.pages.to_string(),
                 meta.revision.to_string(),
-                format!(
-                    "{}{}",
-                    meta.compact_revision,
-                    if meta.compaction_pending { " (pending)" } else { "" }
-                ),
+                meta.compact_revision.to_string() + if meta.compaction_pending { " (pending)" } else { "" },
                 meta.applied_index.to_string(),
                 meta.applied_term.to_string(),
             ]),
@@ -133,18 +136,12 @@ fn tree(out: &mut String, found: &Tree) {
         ]
     });
     out.push_str(&draw(&head, &rows.collect::<Vec<_>>()));
+    let Tree { pages, free_pages, holes, longest_hole_pages, free_pages_at_end, bytes_behind, .. } = found;
+    let Tree { records, extents, dropped_records, .. } = found;
     *out += &format!(
-        "{} of {} pages are free, in {} holes, the longest of {}; {} of them at the end, {} bytes behind the last page\n",
-        found.free_pages,
-        found.pages,
-        found.holes,
-        found.longest_hole_pages,
-        found.free_pages_at_end,
-        found.bytes_behind
-    );
-    *out += &format!(
-        "history: {} records in {} extents, {} of them dropped by compaction\n",
-        found.records, found.extents, found.dropped_records
+        "{free_pages} of {pages} pages are free, in {holes} holes, the longest of {longest_hole_pages}; \
+         {free_pages_at_end} of them at the end, {bytes_behind} bytes behind the last page\n\
+         history: {records} records in {extents} extents, {dropped_records} of them dropped by compaction\n"
     );
 }
 
@@ -176,14 +173,9 @@ fn log(out: &mut String, found: &Log) {
         "file_bytes",
     ];
     let rows = found.segments.iter().map(|segment| {
-        let state = match segment.state {
-            SegmentState::Begun => "begun",
-            SegmentState::Blank => "blank",
-            SegmentState::Unreadable => "unreadable",
-        };
         vec![
             segment.id.to_string(),
-            state.to_owned(),
+            name_in_json(&segment.state),
             segment.frames.to_string(),
             segment.entries.to_string(),
             or_dash(segment.first_index),

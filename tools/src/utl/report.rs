@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(crate) struct Report {
     pub(crate) path: PathBuf,
     pub(crate) verdict: Verdict,
@@ -95,7 +95,7 @@ pub(crate) struct HardState {
     pub(crate) commit: u64,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(crate) struct Segment {
     pub(crate) file: PathBuf,
     pub(crate) id: u64,
@@ -116,13 +116,14 @@ pub(crate) struct Segment {
     pub(crate) oldest_needed: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum SegmentState {
     /// Has a header and frames.
     Begun,
     /// Preallocated and not yet used.
     Blank,
+    #[default]
     Unreadable,
 }
 
@@ -153,11 +154,12 @@ pub(crate) struct Finding {
     pub(crate) remedy: &'static str,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
     Sound,
     Damaged,
+    #[default]
     Unknown,
 }
 

@@ -4,13 +4,12 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use crate::cli::{Command, Exit, Group, Invocation};
+use crate::cli::{Command, Exit, Invocation};
 use crate::ctl::client::{CallError, Retry};
 use crate::ctl::print::Output;
 use crate::ctl::session::Session;
 
-pub(super) static ALARM: Command =
-    overview!("alarm", "Alarm related commands", Group::ClusterMaintenance, &[&DISARM, &LIST]);
+pub(super) static ALARM: Command = overview!("alarm", "Alarm related commands", &[&DISARM, &LIST]);
 
 static DISARM: Command = Command::new("disarm", "Disarms all alarms", disarm);
 

@@ -2,22 +2,22 @@
 
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
+use base::text::parse_duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chrono::{DateTime, SecondsFormat};
 use features::backup::{ChangeLog, Time};
 use serde_json::json;
 use server_base::admin_api::gravenpb::TimeBounds;
-use server_base::kubernetes;
-use server_base::kubernetes::ManagedFields;
+use server_base::kubernetes::{self, ManagedFields};
 
 use super::backup_log;
+use super::get::decoding;
 use super::history::{Events, Prefix, Replayed, revision_of};
 use crate::cli::{
-    Action, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind, backup_flags, note, printable,
+    Code, Command, Exit, Flags, Format, Invocation, backup_flags, note, printable, switch, text_flag,
     write_out,
 };
-use crate::ctl::print::Format;
 use crate::ctl::range::Extent;
 use crate::ctl::session::Session;
 
@@ -34,25 +34,19 @@ The exit code is 7 if some of the changes are compacted, and not in the backup.
   {ctl} changes /config/ --since 2026-01-31T14:05:00Z
   {ctl} changes /config/ --since 48211 -w json
   {ctl} changes /registry/deployments/shop/web --exact --decode --since 6h --backup-url s3://backups/graven",
-    group: Some(Group::KeyValue),
     flags: &[
-        Flag::new(
-            "since",
-            Kind::Text(""),
-            "a revision, a time such as 2026-01-31T14:05:00Z, or a duration such as 10m",
-        ),
-        Flag::new("all", Kind::Bool(false), "list every key of a revision, not only the first 10"),
-        Flag::new("exact", Kind::Bool(false), "take the argument as one key, not as a prefix"),
-        Flag::new("decode", Kind::Bool(false), "show the written values, and Kubernetes' objects as YAML"),
-        Flag::new("show-managed-fields", Kind::Bool(false), "with --decode, show managedFields in full"),
+        text_flag("since", "a revision, a time such as 2026-01-31T14:05:00Z, or a duration such as 10m"),
+        switch("all", "list every key of a revision, not only the first 10"),
+        switch("exact", "take the argument as one key, not as a prefix"),
+        switch("decode", "show the written values, and Kubernetes' objects as YAML"),
+        switch("show-managed-fields", "with --decode, show managedFields in full"),
         backup_flags::URL,
         backup_flags::KEY_FILE,
         backup_flags::CA_FILE,
-        Flag::new("history", Kind::Text(""), "The history of the backup, if it has several"),
+        backup_flags::HISTORY,
     ],
     usage_error: Code::BadArgs,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 const LISTED_KEYS: usize = 10;
@@ -73,8 +67,7 @@ struct Printer {
 }
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let [prefix] =
-        invocation.args.clone().try_into().map_err(|_| Exit::bad_args("changes takes one prefix"))?;
+    let [prefix] = invocation.arguments("changes takes one prefix")?;
     let since = Since::parse(invocation.flags.text("since"))?;
     backup_log::check_flags(&invocation.flags)?;
     let session = Session::open(&mut invocation)?;
@@ -89,7 +82,9 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     loop {
         let replayed = prefix.replay(after, until, Events::All, |events| {
             after = events.last().map_or(after, revision_of);
-            printer.print_history(&prefix, events)
+            let revisions = prefix.by_revision(events)?.into_iter();
+            write_out(revisions.map(|(events, time)| printer.format(events, time)).collect::<String>());
+            Ok(())
         })?;
         let Replayed::CompactedAt(revision) = replayed else { return result };
         let compacted = (revision - 1).max(after + 1).min(until);
@@ -110,20 +105,9 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 impl Printer {
     fn new(format: Format, flags: &Flags) -> Result<Printer, Exit> {
         format.check_simple_or_json()?;
-        let decode = match (flags.bool("decode"), flags.bool("show-managed-fields")) {
-            (false, true) => return Err(Exit::bad_args("--show-managed-fields needs --decode")),
-            (false, false) => None,
-            (true, false) => Some(ManagedFields::Folded),
-            (true, true) => Some(ManagedFields::Shown),
-        };
+        let decode = decoding(flags)?;
         let listed = if flags.bool("all") { usize::MAX } else { LISTED_KEYS };
         Ok(Printer { is_json: format == Format::Json, listed, decode, has_header: false })
-    }
-
-    fn print_history(&mut self, prefix: &Prefix<'_>, events: &[Event]) -> Result<(), Exit> {
-        let texts = prefix.by_revision(events)?.into_iter().map(|(events, time)| self.format(events, time));
-        write_out(texts.collect::<String>().as_bytes());
-        Ok(())
     }
 
     /// Returns a note for each range of revisions that the backup lacks.
@@ -139,7 +123,7 @@ impl Printer {
             let time =
                 TimeBounds { earliest_ms: period.start().0 / 1000, latest_ms: period.end().0 / 1000 + 1 };
             if !events.is_empty() {
-                write_out(self.format(&events, time).as_bytes());
+                write_out(self.format(&events, time));
             }
         });
         let describe = |(first, last)| {
@@ -163,11 +147,7 @@ impl Printer {
 
 impl Since {
     pub(super) fn parse(text: &str) -> Result<Since, Exit> {
-        let since = match (
-            text.parse::<i64>(),
-            text.parse::<Time>(),
-            base::text::parse_duration(text.as_bytes()).ok(),
-        ) {
+        let since = match (text.parse::<i64>(), text.parse::<Time>(), parse_duration(text.as_bytes()).ok()) {
             (Ok(revision), ..) => (revision >= 0).then_some(Since::Revision(revision)),
             (_, Ok(time), _) => Some(Since::Time(time)),
             (.., nanos) => nanos.filter(|nanos| *nanos >= 0).map(|nanos| Since::MicrosAgo(nanos / 1000)),

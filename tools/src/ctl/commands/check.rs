@@ -3,33 +3,26 @@
 use std::cell::RefCell;
 
 use bench::{CheckError, CheckRequest, EtcdCheck, Login};
-use net::discovery::{Address, Target};
+use net::discovery::Target;
 
-use crate::cli::{Action, Arguments, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind, Mode};
+use crate::cli::{Arguments, Code, Command, Exit, Flag, Flags, Invocation, Kind, Mode, switch};
 use crate::ctl::renewal::Renewal;
 use crate::ctl::session::Session;
+use crate::ctl::settings::parse_endpoint;
 
 pub(super) static CHECK: Command = Command {
     usage: "check <subcommand>",
     short: "commands for checking properties of the etcd cluster. Use `{ctl} check --help` to see subcommands",
     long: "commands for checking properties of the etcd cluster",
-    group: Some(Group::Utility),
     subcommands: &[&PERF, &DATASCALE],
     ..Command::EMPTY
 };
 
-const AUTO_COMPACT: Flag = Flag::new(
-    "auto-compact",
-    Kind::Bool(false),
-    "Compact storage with last revision after test is finished.",
-);
-const AUTO_DEFRAG: Flag =
-    Flag::new("auto-defrag", Kind::Bool(false), "Defragment storage after test is finished.");
-const ALLOW_OTHER_KEYS: Flag = Flag::new(
-    "allow-other-keys",
-    Kind::Bool(false),
-    "Compact or defragment even if the store has other keys.",
-);
+const AUTO_COMPACT: Flag =
+    switch("auto-compact", "Compact storage with last revision after test is finished.");
+const AUTO_DEFRAG: Flag = switch("auto-defrag", "Defragment storage after test is finished.");
+const ALLOW_OTHER_KEYS: Flag =
+    switch("allow-other-keys", "Compact or defragment even if the store has other keys.");
 
 static PERF: Command = Command {
     usage: "perf [options]",
@@ -52,8 +45,7 @@ static PERF: Command = Command {
     ],
     native_flags: &[ALLOW_OTHER_KEYS.name],
     arguments: Arguments::Rejected,
-    action: Action::Run(|invocation| run(EtcdCheck::Perf, invocation)),
-    ..Command::EMPTY
+    ..Command::running(|invocation| run(EtcdCheck::Perf, invocation))
 };
 
 static DATASCALE: Command = Command {
@@ -77,8 +69,7 @@ static DATASCALE: Command = Command {
     ],
     native_flags: &[ALLOW_OTHER_KEYS.name],
     arguments: Arguments::Rejected,
-    action: Action::Run(|invocation| run(EtcdCheck::Datascale, invocation)),
-    ..Command::EMPTY
+    ..Command::running(|invocation| run(EtcdCheck::Datascale, invocation))
 };
 
 fn run(check: EtcdCheck, mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -128,10 +119,8 @@ impl Login for SessionLogin<'_> {
 /// Has the session's endpoints and credentials. All endpoints use the TLS settings of the first.
 fn request(session: &Session, flags: &Flags) -> Result<CheckRequest, Exit> {
     let client = &session.client;
-    let parse = |endpoint: &String| {
-        Address::parse(endpoint).map_err(|why| Exit::bad_args(format!("--endpoints {endpoint}: {why}")))
-    };
-    let addresses = client.endpoints().iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+    let addresses =
+        client.endpoints().iter().map(|one| parse_endpoint(one)).collect::<Result<Vec<_>, _>>()?;
     let mut endpoints = Vec::new();
     for address in &addresses {
         let Target::Host(authority) = &address.place else {

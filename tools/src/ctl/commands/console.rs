@@ -32,9 +32,7 @@ use tonic::{Code, Status};
 
 use super::du::number;
 use super::mutex::StopSignals;
-use crate::cli::{
-    Action, Arguments, Command, Exit, Flag, Group, Invocation, Kind, printable, write_err, write_out,
-};
+use crate::cli::{Arguments, Command, Exit, Flag, Invocation, Kind, printable, write_err, write_out};
 use crate::ctl::client::{CallError, Retry};
 use crate::ctl::renewal::is_token_error;
 use crate::ctl::session::Session;
@@ -48,11 +46,9 @@ The page reads with the credentials of this command, so the browser needs none, 
 The address contains a random token. Anyone on this machine who has it can read what these credentials may read.
 ",
     examples: "  {ctl} console\n  {ctl} console --port 8379 --cacert ca.crt --cert client.crt --key client.key",
-    group: Some(Group::ClusterMaintenance),
     flags: &[Flag::new("port", Kind::Uint(0), "the port on 127.0.0.1; by default a free one")],
     arguments: Arguments::Rejected,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -64,9 +60,11 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             listener.map_err(|error| Exit::error(format!("cannot listen on 127.0.0.1:{port}: {error}")))?;
         check_access(&session).await?;
         let mut signals = StopSignals::listen()?;
-        let server = Server::new(session.clone());
+        // This generator is cryptographically secure, and seeded by the system.
+        let token = format!("{:032x}", rand::random::<u128>());
+        let server = Server { session: session.clone(), site: Site::on_loopback(), token };
         let address = listener.local_addr().map_err(Exit::error)?;
-        write_out(format!("http://{address}/{}/console/\n", server.token).as_bytes());
+        write_out(format!("http://{address}/{}/console/\n", server.token));
         write_err("Open this address in a browser, and keep it private. Press Ctrl-C to stop.\n");
         tokio::task::spawn_local(Rc::new(server).serve(listener));
         signals.next().await;
@@ -89,11 +87,6 @@ struct Server {
 }
 
 impl Server {
-    fn new(session: Rc<Session>) -> Server {
-        // This generator is cryptographically secure, and seeded by the system.
-        Server { session, site: Site::on_loopback(), token: format!("{:032x}", rand::random::<u128>()) }
-    }
-
     async fn serve(self: Rc<Self>, listener: TcpListener) {
         loop {
             // The process may be out of file descriptors until idle connections time out.
@@ -165,7 +158,7 @@ const MIN_SPACE_TIMEOUT: Duration = Duration::from_secs(30);
 async fn check_access(session: &Session) -> Result<(), Exit> {
     match send(session, "/gravenpb.Usage/RevisionTimes", Bytes::new()).await {
         Ok(_) => Ok(()),
-        Err(CallError::Status(status)) if status.code == Code::Unimplemented => {
+        Err(failure) if failure.has_code(Code::Unimplemented) => {
             Err(Exit::error("the console needs a member of Graven: the server is etcd or a proxy"))
         }
         Err(failure) => Err(Exit::error(printable(failure.to_string()))),
@@ -181,10 +174,10 @@ async fn make_call(session: &Session, gateway_path: &str, body: Bytes) -> HttpRe
         Ok(json) => return HttpResponse::json(json),
         Err(CallError::TimedOut) => (Code::DeadlineExceeded, "the member does not respond".to_owned()),
         // The member's own text would make the page ask for a login.
-        Err(CallError::Status(status)) if is_token_error(&status.message) => {
+        Err(CallError::Status(status)) if is_token_error(status.message()) => {
             (Code::Unauthenticated, "the cluster rejects the credentials of gravenctl console".to_owned())
         }
-        Err(CallError::Status(status)) => (status.code, status.message),
+        Err(CallError::Status(status)) => (status.code(), status.message().to_owned()),
     };
     let status = match code {
         Code::InvalidArgument | Code::OutOfRange => 400,
@@ -238,8 +231,7 @@ async fn send(session: &Session, path: &'static str, request: Bytes) -> Result<B
         _ => session.deadline(),
     };
     let attempt = async |channel: Channel| {
-        let mut grpc =
-            tonic::client::Grpc::new(channel).max_decoding_message_size(client.max_receive_bytes());
+        let mut grpc: tonic::client::Grpc<Channel> = client.service(channel);
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         grpc.unary(client.request(request.clone(), deadline), PathAndQuery::from_static(path), BytesCodec)
             .await

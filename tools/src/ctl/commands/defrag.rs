@@ -9,22 +9,17 @@ use tonic::Request;
 use tonic::client::Grpc;
 use tonic::transport::Channel;
 
-use super::endpoint::{call_endpoint, targets};
+use super::endpoint::targets;
 use super::learners::{allow_learner, note_staleness};
-use crate::cli::{
-    Action, Arguments, Code, Command, Exit, Flag, Group, Invocation, Kind, Mode, write_err, write_out,
-};
-use crate::ctl::client::CallError;
+use crate::cli::{Arguments, Code, Command, Exit, Invocation, Mode, switch, write_err, write_line};
 use crate::ctl::session::Session;
 
 pub(super) static DEFRAG: Command = Command {
     usage: "defrag",
     short: "Defragments the storage of the etcd members with given endpoints",
-    group: Some(Group::ClusterMaintenance),
-    inherited: &[Flag::new("cluster", Kind::Bool(false), "use all endpoints from the cluster member list")],
+    inherited: &[switch("cluster", "use all endpoints from the cluster member list")],
     arguments: Arguments::Rejected,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 /// Continues with the remaining endpoints after a failure. A learner's failure counts too, because success says that
@@ -41,11 +36,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             // A replica erases only what it knows to be compacted.
             response.inspect(|response| note_staleness(response, mode))
         };
-        let outcome = if target.is_silent_learner(&session)? {
-            Err(CallError::TimedOut)
-        } else {
-            call_endpoint(&session, endpoint, defragment, &pb::DefragmentRequest {})?
-        };
+        let outcome = target.call_if_responding(&session, defragment, &pb::DefragmentRequest {});
         let took = format_duration(i64::try_from(started.elapsed().as_nanos()).unwrap_or(i64::MAX));
         match outcome {
             Ok(Defragmented { old_copies }) if mode == Mode::Native && !old_copies.is_empty() => {
@@ -55,10 +46,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
                 ));
                 result = result.and(Err(Exit::silent(Code::Incomplete)));
             }
-            Ok(_) => {
-                let line = format!("Finished defragmenting etcd member[{endpoint}]. took {took}\n");
-                write_out(line.as_bytes());
-            }
+            Ok(_) => write_line(format!("Finished defragmenting etcd member[{endpoint}]. took {took}")),
             Err(failure) => {
                 write_err(&format!(
                     "Failed to defragment etcd member[{endpoint}]. took {took}. ({failure})\n"

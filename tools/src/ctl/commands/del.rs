@@ -7,7 +7,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use base::text::quote;
 
 use super::get::{check_exclusive, extent};
-use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, write_err};
+use crate::cli::{Command, Exit, Flags, Invocation, switch, write_err};
 use crate::ctl::client::Retry;
 use crate::ctl::print::Output;
 use crate::ctl::range::{Extent, bounds};
@@ -19,19 +19,13 @@ const CANCEL_DELAY: Duration = Duration::from_secs(2);
 pub(super) static DEL: Command = Command {
     usage: "del [options] <key> [range_end]",
     short: "Removes the specified key or range of keys [key, range_end)",
-    group: Some(Group::KeyValue),
     flags: &[
-        Flag::new("prefix", Kind::Bool(false), "delete keys with matching prefix"),
-        Flag::new("prev-kv", Kind::Bool(false), "return deleted key-value pairs"),
-        Flag::new(
-            "from-key",
-            Kind::Bool(false),
-            "delete keys that are greater than or equal to the given key using byte compare",
-        ),
-        Flag::new("range", Kind::Bool(false), "delete range of keys"),
+        switch("prefix", "delete keys with matching prefix"),
+        switch("prev-kv", "return deleted key-value pairs"),
+        switch("from-key", "delete keys that are greater than or equal to the given key using byte compare"),
+        switch("range", "delete range of keys"),
     ],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {

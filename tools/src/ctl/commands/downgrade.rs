@@ -4,17 +4,13 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use crate::cli::{Command, Exit, Group, Invocation};
+use crate::cli::{Command, Exit, Invocation};
 use crate::ctl::client::Retry;
 use crate::ctl::print::{ClusterChange, Output};
 use crate::ctl::session::Session;
 
-pub(super) static DOWNGRADE: Command = overview!(
-    "downgrade",
-    "Downgrade related commands",
-    Group::ClusterMaintenance,
-    &[&VALIDATE, &ENABLE, &CANCEL]
-);
+pub(super) static DOWNGRADE: Command =
+    overview!("downgrade", "Downgrade related commands", &[&VALIDATE, &ENABLE, &CANCEL]);
 
 static VALIDATE: Command = Command::new(
     "validate <TARGET_VERSION>",
@@ -43,10 +39,7 @@ fn downgrade(mut invocation: Invocation<'_>, action: DowngradeAction) -> Result<
     let session = Session::open_for_change(&mut invocation)?;
     let request = pb::DowngradeRequest { action: action.into(), version };
     let response = session.unary(Retry::No, MaintenanceClient::downgrade, &request)?;
-    let message = format!(
-        "Downgrade {} success, cluster version {}",
-        invocation.path.command().name(),
-        response.version
-    );
+    let name = invocation.path.command().name();
+    let message = format!("Downgrade {name} success, cluster version {}", response.version);
     session.print(&Output::Cluster { message, change: ClusterChange::Downgrade(response) })
 }

@@ -10,9 +10,8 @@ use server_base::admin_api::gravenpb::usage_client::UsageClient;
 use server_base::admin_api::gravenpb::{self as pb};
 
 use crate::cli::table::{align, count};
-use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, printable, write_out};
-use crate::ctl::client::{CallError, Retry};
-use crate::ctl::print::Format;
+use crate::cli::{Command, Exit, Flag, Flags, Invocation, Kind, printable, write_line};
+use crate::ctl::client::Retry;
 use crate::ctl::session::Session;
 
 pub(super) static DU: Command = Command {
@@ -24,14 +23,12 @@ Bytes are those of keys and values. History is what a compaction would discard.
 The first call after a start reads the keys, and --command-timeout limits that only if it is given.
 ",
     examples: "  {ctl} du\n  {ctl} du /registry/ --depth 2 -w json",
-    group: Some(Group::ClusterMaintenance),
     flags: &[
         Flag::new("depth", Kind::Uint(1), "levels below the prefix to tell apart, up to 16"),
         Flag::new("limit", Kind::Uint(20), "number of prefixes to show, up to 10000"),
         SEPARATOR,
     ],
-    action: Action::Run(du),
-    ..Command::EMPTY
+    ..Command::running(du)
 };
 
 pub(super) const SEPARATOR: Flag =
@@ -39,6 +36,8 @@ pub(super) const SEPARATOR: Flag =
 
 /// How many levels with a single child are skipped at most.
 const MAX_SKIPPED_LEVELS: usize = 8;
+/// See [`CallError::explain`](crate::ctl::client::CallError::explain).
+pub(super) const LACK: &str = "keeps no accounts";
 const MAX_DEPTH: u32 = 16;
 const BAR_CELLS: f64 = 10.0;
 
@@ -51,10 +50,10 @@ fn du(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         ..pb::SpaceRequest::default()
     };
     let session = Session::open(&mut invocation)?;
-    let is_json = is_json(&session)?;
+    let is_json = session.style.format.is_json()?;
     let space = |request: &pb::SpaceRequest, deadline| {
         let call = session.client.unary(Retry::Yes, deadline, UsageClient::space, request);
-        session.run(call).map_err(|failure| Exit::error(explain(&failure)))
+        session.run(call).map_err(|failure| Exit::error(failure.explain(LACK)))
     };
     let deadline = || session.deadline().filter(|_| invocation.flags.is_changed("command-timeout"));
     // This one is always quick, so an endpoint that does not respond fails in time.
@@ -70,7 +69,8 @@ fn du(mut invocation: Invocation<'_>) -> Result<(), Exit> {
                 space(&pb::SpaceRequest { prefix: level.clone(), depth: 1, ..request.clone() }, deadline())?;
             let Some(child) = child_to_open(&response, &request.separator) else {
                 if request.depth == 1 {
-                    return print(&session, &request.prefix, &response, is_json);
+                    print(&session, &request.prefix, &response, is_json);
+                    return Ok(());
                 }
                 break;
             };
@@ -83,7 +83,8 @@ fn du(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             level = child.name.clone();
         }
     }
-    print(&session, &request.prefix, &space(&request, deadline())?, is_json)
+    print(&session, &request.prefix, &space(&request, deadline())?, is_json);
+    Ok(())
 }
 
 /// The largest child, if its own row would say nothing: it is the only child, or its name is only the separator.
@@ -93,13 +94,11 @@ fn child_to_open<'r>(response: &'r pb::SpaceResponse, separator: &[u8]) -> Optio
 }
 
 pub(super) fn prefix(invocation: &Invocation<'_>) -> Result<Bytes, Exit> {
+    let command = invocation.path.command().name();
     match &invocation.args[..] {
         [] => Ok(Bytes::new()),
         [prefix] => Ok(prefix.clone().into()),
-        _ => Err(Exit::bad_args(format!(
-            "{} command takes at most one prefix",
-            invocation.path.command().name()
-        ))),
+        _ => Err(Exit::bad_args(format!("{command} command takes at most one prefix"))),
     }
 }
 
@@ -116,23 +115,6 @@ pub(super) fn number(flags: &Flags, name: &str, range: std::ops::RangeInclusive<
         .ok_or_else(|| Exit::bad_args(format!("--{name} must be from {} to {}", range.start(), range.end())))
 }
 
-pub(super) fn is_json(session: &Session) -> Result<bool, Exit> {
-    match session.style.format {
-        Format::Simple | Format::Table => Ok(false),
-        Format::Json => Ok(true),
-        other => Err(other.unsupported()),
-    }
-}
-
-pub(super) fn explain(failure: &CallError) -> String {
-    match failure {
-        CallError::Status(status) if status.code == tonic::Code::Unimplemented => {
-            "the server keeps no accounts: it is etcd or a proxy".to_owned()
-        }
-        failure => printable(failure.to_string()),
-    }
-}
-
 /// The bytes of the database file that are in use, which Status reports only before compression.
 fn stored_bytes(session: &Session) -> Option<u64> {
     let response = session.unary(Retry::Yes, DoctorClient::diagnose, &pb::DiagnoseRequest {}).ok()?;
@@ -140,22 +122,20 @@ fn stored_bytes(session: &Session) -> Option<u64> {
     Some(response.members.into_iter().find(|member| member.id == id)?.facts?.in_use_bytes)
 }
 
-fn print(session: &Session, prefix: &[u8], response: &pb::SpaceResponse, is_json: bool) -> Result<(), Exit> {
+fn print(session: &Session, prefix: &[u8], response: &pb::SpaceResponse, is_json: bool) {
     let total = response.total.unwrap_or_default();
     // Without compression the file is always larger than the sums.
     let stored = stored_bytes(session).filter(|stored| *stored < total.live_bytes + total.history_bytes);
-    let text = if is_json {
+    if is_json {
         let mut report = to_json(prefix, response);
         if let Some(stored) = stored {
             report["database_stored_bytes"] = stored.into();
         }
-        report.to_string()
+        write_line(report);
     } else {
         let note = stored.map(|stored| format!("the whole database is compressed to {}", byte_size(stored)));
-        Vec::from_iter(to_lines(prefix, response).into_iter().chain(note)).join("\n")
-    };
-    write_out(format!("{text}\n").as_bytes());
-    Ok(())
+        to_lines(prefix, response).into_iter().chain(note).for_each(write_line);
+    }
 }
 
 fn to_json(prefix: &[u8], response: &pb::SpaceResponse) -> Value {

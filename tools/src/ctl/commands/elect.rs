@@ -7,9 +7,9 @@ use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
 
-use super::mutex::{DEFAULT_TTL, LockRequest, StopSignals, hold};
+use super::mutex::{DEFAULT_TTL, LockRequest, StopSignals, Texts, hold};
 use super::watch_stream::{WatchStream, WatchUpdate};
-use crate::cli::{Action, Command, Exit, Flag, Group, Invocation, Kind, Mode};
+use crate::cli::{Command, Exit, Flag, Invocation, Kind, Mode};
 use crate::ctl::client::Retry;
 use crate::ctl::print::Output;
 use crate::ctl::range::prefix_end;
@@ -18,43 +18,31 @@ use crate::ctl::session::Session;
 pub(super) static ELECT: Command = Command {
     usage: "elect <election-name> [proposal]",
     short: "Observes and participates in leader election",
-    group: Some(Group::Concurrency),
     flags: &[Flag::with_short("listen", 'l', Kind::Bool(false), "observation mode")],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
+};
+
+const TEXTS: Texts = Texts {
+    variables: ["ETCD_ELECTION_KEY", "ETCD_ELECTION_REV"],
+    expired: ["elect: session expired"; 2],
+    gone: None,
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let args = invocation.args.clone();
-    let (name, proposal, command) = match args.as_slice() {
-        [name] => (name, None, &[][..]),
-        [name, proposal] => (name, Some(proposal), &[][..]),
-        // Only native mode can run a command while it is the leader.
-        [name, proposal, command @ ..] if invocation.mode() == Mode::Native => {
-            (name, Some(proposal), command)
-        }
-        _ => {
-            let message = "elect takes one election name argument and an optional proposal argument";
-            return Err(Exit::bad_args(message));
-        }
-    };
+    // Only native mode can run a command while it is the leader.
+    if invocation.args.is_empty() || invocation.args.len() > 2 && invocation.mode() == Mode::Etcd {
+        let message = "elect takes one election name argument and an optional proposal argument";
+        return Err(Exit::bad_args(message));
+    }
     let session = Session::open(&mut invocation)?;
-    match (proposal, invocation.flags.bool("listen")) {
-        (None, false) => Err(Exit::bad_args("no proposal argument but -l not set")),
-        (Some(_), true) => Err(Exit::bad_args("proposal given but -l is set")),
-        (None, true) => observe(&session, name),
-        (Some(proposal), false) => hold(
-            &session,
-            &LockRequest {
-                name,
-                value: proposal,
-                ttl: DEFAULT_TTL,
-                command,
-                variables: ["ETCD_ELECTION_KEY", "ETCD_ELECTION_REV"],
-                expired: ["elect: session expired"; 2],
-                gone: None,
-            },
-        ),
+    let name = &invocation.args[0];
+    match (&invocation.args[1..], invocation.flags.bool("listen")) {
+        ([], false) => Err(Exit::bad_args("no proposal argument but -l not set")),
+        ([], true) => observe(&session, name),
+        (_, true) => Err(Exit::bad_args("proposal given but -l is set")),
+        ([proposal, command @ ..], false) => {
+            hold(&session, &LockRequest { name, value: proposal, ttl: DEFAULT_TTL, command, texts: &TEXTS })
+        }
     }
 }
 
@@ -72,12 +60,7 @@ fn observe(session: &Session, name: &[u8]) -> Result<(), Exit> {
 
 async fn follow(session: &Session, prefix: &[u8]) -> Result<(), Exit> {
     let (all, end) = (Bytes::copy_from_slice(prefix), prefix_end(prefix));
-    let watch = |key: &Bytes, range_end: &Bytes, start_revision| {
-        let mut stream = WatchStream::new(&session.client);
-        let (key, range_end) = (key.clone(), range_end.clone());
-        stream.watch(pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() });
-        stream
-    };
+    let watch = |key, range_end, revision| WatchStream::of_range(&session.client, key, range_end, revision);
     loop {
         let oldest = pb::RangeRequest {
             key: all.clone(),
@@ -92,9 +75,9 @@ async fn follow(session: &Session, prefix: &[u8]) -> Result<(), Exit> {
         let header = response.header.unwrap_or_default();
         let (header, leader) = match response.kvs.into_iter().next() {
             Some(leader) => (header, leader),
-            None => first_leader(session, watch(&all, &end, header.revision)).await?,
+            None => first_leader(session, watch(all.clone(), end.clone(), header.revision)).await?,
         };
-        let mut stream = watch(&leader.key, &Bytes::new(), header.revision + 1);
+        let mut stream = watch(leader.key.clone(), Bytes::new(), header.revision + 1);
         show(session, header, leader)?;
         'leads: loop {
             for (header, event) in events(session, &mut stream).await? {
@@ -127,22 +110,19 @@ async fn events(
     stream: &mut WatchStream<'_>,
 ) -> Result<Vec<(pb::ResponseHeader, Event)>, Exit> {
     let mut all = Vec::new();
-    for WatchUpdate { report, end, .. } in stream.next().await {
+    for WatchUpdate { response, end, .. } in stream.next().await {
         if let Some(why) = end {
             return Err(observer_lost(session, &why));
         }
-        let header = report.header.unwrap_or_default();
-        all.extend(report.events.unwrap_or_default().into_iter().map(|event| (header, event)));
+        let header = response.header.unwrap_or_default();
+        all.extend(response.events.into_iter().map(|event| (header, event)));
     }
     Ok(all)
 }
 
 fn show(session: &Session, header: pb::ResponseHeader, leader: KeyValue) -> Result<(), Exit> {
-    session.print(&Output::Get(pb::RangeResponse {
-        header: Some(header),
-        kvs: vec![leader],
-        ..Default::default()
-    }))
+    let response = pb::RangeResponse { header: Some(header), kvs: vec![leader], ..Default::default() };
+    session.print(&Output::Get(response))
 }
 
 /// etcdctl omits the reason.

@@ -16,26 +16,22 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use server_base::admin_api::gravenpb::about_client::AboutClient;
 use server_base::admin_api::gravenpb::replica_client::ReplicaClient;
 use server_base::admin_api::gravenpb::{ReplicaFacts, ReplicaStatusRequest, VersionRequest};
+use server_base::grpc::NOT_SUPPORTED_FOR_LEARNER;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::learners::{allow_learner, is_stale};
 use super::{member, witness};
 use crate::cli::{
-    Action, Arguments, Code, Command, Exit, Flag, Group, Invocation, Kind, Mode, note, printable, write_err,
+    Arguments, Code, Command, Exit, Flag, Format, Invocation, Kind, Mode, note, printable, switch, write_err,
 };
-use crate::ctl::client::{CallError, Client, Deadline, Retry, Service, StatusText};
-use crate::ctl::print::{EndpointStatus, Format, Health, Output};
+use crate::ctl::client::{CallError, Client, Deadline, Retry, Service};
+use crate::ctl::print::{EndpointStatus, Health, Output};
 use crate::ctl::session::Session;
 
 pub(super) static ENDPOINT: Command = Command {
-    inherited: &[Flag::new("cluster", Kind::Bool(false), "use all endpoints from the cluster member list")],
-    ..overview!(
-        "endpoint",
-        "Endpoint related commands",
-        Group::ClusterMaintenance,
-        &[&HEALTH, &STATUS, &HASH_KV]
-    )
+    inherited: &[switch("cluster", "use all endpoints from the cluster member list")],
+    ..overview!("endpoint", "Endpoint related commands", &[&HEALTH, &STATUS, &HASH_KV])
 };
 
 static HEALTH: Command = Command::without_arguments(
@@ -51,8 +47,7 @@ static STATUS: Command = Command {
 The items in the lists are endpoint, ID, version, db size, is leader, is learner, raft term, raft index, raft applied index, errors.
 ",
     arguments: Arguments::Rejected,
-    action: Action::Run(status),
-    ..Command::EMPTY
+    ..Command::running(status)
 };
 
 static HASH_KV: Command = Command {
@@ -60,8 +55,7 @@ static HASH_KV: Command = Command {
     short: "Prints the KV history hash for each endpoint in --endpoints",
     inherited: &[Flag::new("rev", Kind::Int(0), "maximum revision to hash (default: latest revision)")],
     arguments: Arguments::Rejected,
-    action: Action::Run(hash_kv),
-    ..Command::EMPTY
+    ..Command::running(hash_kv)
 };
 
 /// Checks all endpoints concurrently, so that a dead one delays no other. Results are in order of completion.
@@ -69,7 +63,7 @@ fn health(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let checks = FuturesUnordered::new();
     for target in targets(&session, &invocation)? {
-        let client = session.client.to_endpoint(&target.endpoint)?;
+        let client = session.client.to_endpoint(&target.endpoint);
         let health = check(client, target.endpoint.clone(), target.deadline(&session));
         checks.push(async move { (target, health.await) });
     }
@@ -77,7 +71,7 @@ fn health(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     session.print(&Output::Health(all.iter().map(|(_, health)| health.clone()).collect()))?;
     let mut result = Ok(());
     for (target, health) in &all {
-        if !health.healthy && !target.tolerates(&health.error) {
+        if !health.error.is_empty() && !target.tolerates(&health.error) {
             result = Err(Exit::error("unhealthy cluster"));
         }
     }
@@ -91,14 +85,14 @@ async fn check(client: Client, endpoint: String, deadline: Deadline) -> Health {
     let outcome = client.unary(Retry::Yes, deadline, KvClient::range, &range).await;
     let took = format_duration(i64::try_from(started.elapsed().as_nanos()).unwrap_or(i64::MAX));
     let error = match outcome {
-        Ok(_) | Err(CallError::Status(StatusText { code: tonic::Code::PermissionDenied, .. })) => {
+        Err(failure) if !failure.has_code(tonic::Code::PermissionDenied) => failure.to_string(),
+        _ => {
             let list = pb::AlarmRequest::default();
             let alarms = client.unary(Retry::Yes, deadline, MaintenanceClient::alarm, &list).await;
             alarms.map_or("Unable to fetch the alarm list".to_owned(), |response| active_alarms(&response))
         }
-        Err(failure) => failure.to_string(),
     };
-    Health { endpoint, healthy: error.is_empty(), took, error }
+    Health { endpoint, took, error }
 }
 
 fn active_alarms(response: &pb::AlarmResponse) -> String {
@@ -122,11 +116,14 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let asks_version = session.style.mode == Mode::Native && !is_for_script;
     for target in targets(&session, &invocation)? {
         let endpoint = target.endpoint.clone();
-        match target.status(&session)? {
+        match target.status(&session) {
             Ok(response) => {
-                let graven_version = if asks_version { graven_version(&session, &endpoint)? } else { None };
+                // This call fails on etcd.
+                let version =
+                    || call_endpoint(&session, &endpoint, AboutClient::version, &VersionRequest {}).ok();
+                let graven_version = asks_version.then(version).flatten().map(|about| about.version);
                 let may_be_replica = session.style.mode == Mode::Native && response.is_learner;
-                let replica = if may_be_replica { replica_state(&session, &endpoint)? } else { None };
+                let replica = may_be_replica.then(|| replica_state(&session, &endpoint)).flatten();
                 if let Some(replica) = replica.filter(is_stale) {
                     note(&format!("{endpoint}: {}", age_of_data(replica)));
                 }
@@ -144,21 +141,14 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let responding: Vec<_> = all.iter().map(|status| status.endpoint.clone()).collect();
     session.print(&Output::Status(all))?;
     if session.style.mode == Mode::Native {
-        responding.iter().try_for_each(|endpoint| witness::note_problems(&session, endpoint))?;
+        responding.iter().for_each(|endpoint| witness::note_problems(&session, endpoint));
     }
     result
 }
 
-/// `None` if the call fails, as it does on etcd.
-fn graven_version(session: &Session, endpoint: &str) -> Result<Option<String>, Exit> {
-    let outcome = call_endpoint(session, endpoint, AboutClient::version, &VersionRequest {})?;
-    Ok(outcome.ok().map(|response| response.version))
-}
-
 /// `None` for a plain learner, and if the call fails.
-fn replica_state(session: &Session, endpoint: &str) -> Result<Option<ReplicaFacts>, Exit> {
-    let outcome = call_endpoint(session, endpoint, ReplicaClient::status, &ReplicaStatusRequest {})?;
-    Ok(outcome.ok().and_then(|status| replica_facts(&status)))
+fn replica_state(session: &Session, endpoint: &str) -> Option<ReplicaFacts> {
+    replica_facts(&call_endpoint(session, endpoint, ReplicaClient::status, &ReplicaStatusRequest {}).ok()?)
 }
 
 fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -171,12 +161,7 @@ fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         let hash = async |service: &mut MaintenanceClient<Channel>, request: Request<pb::HashKvRequest>| {
             service.hash_kv(allow_learner(request, session.style.mode)).await
         };
-        let outcome = if target.is_silent_learner(&session)? {
-            Err(CallError::TimedOut)
-        } else {
-            call_endpoint(&session, &endpoint, hash, &pb::HashKvRequest { revision })?
-        };
-        match outcome {
+        match target.call_if_responding(&session, hash, &pb::HashKvRequest { revision }) {
             Ok(response) => all.push((endpoint, response)),
             Err(failure) => {
                 write_err(&format!("Failed to get the hash of endpoint {endpoint} ({failure})\n"));
@@ -195,15 +180,12 @@ pub(super) fn call_endpoint<S: Service, M: Clone, T>(
     endpoint: &str,
     method: impl AsyncFn(&mut S, Request<M>) -> Result<Response<T>, Status>,
     request: &M,
-) -> Result<Result<T, CallError>, Exit> {
-    let client = session.client.to_endpoint(endpoint)?;
-    Ok(session.run(client.unary(Retry::No, session.deadline(), method, request)))
+) -> Result<T, CallError> {
+    session.run(session.client.to_endpoint(endpoint).unary(Retry::No, session.deadline(), method, request))
 }
 
 /// How long a learner has to respond, unless `--dial-timeout` is longer or `--command-timeout` shorter.
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The response of a running learner that is no replica. Scripts wait for its promotion by this failure.
-const AWAITS_PROMOTION: &str = "etcdserver: rpc not supported for learner";
 
 /// An endpoint that a command asks by itself, and what the command does if it fails.
 pub(super) struct Target {
@@ -234,23 +216,32 @@ impl Target {
         if !self.is_optional {
             return session.deadline();
         }
-        Some(Instant::now() + LEARNER_TIMEOUT.max(session.dial_timeout).min(session.command_timeout))
+        let settings = &session.client.settings;
+        Some(Instant::now() + LEARNER_TIMEOUT.max(settings.dial_timeout).min(settings.command_timeout))
     }
 
-    pub(super) fn status(&self, session: &Session) -> Result<Result<pb::StatusResponse, CallError>, Exit> {
-        let client = session.client.to_endpoint(&self.endpoint)?;
-        let (deadline, request) = (self.deadline(session), pb::StatusRequest {});
-        Ok(session.run(client.unary(Retry::No, deadline, MaintenanceClient::status, &request)))
+    fn status(&self, session: &Session) -> Result<pb::StatusResponse, CallError> {
+        let (client, request) = (session.client.to_endpoint(&self.endpoint), pb::StatusRequest {});
+        session.run(client.unary(Retry::No, self.deadline(session), MaintenanceClient::status, &request))
     }
 
-    /// Whether a call that may take long would only wait for a learner that does not respond.
-    pub(super) fn is_silent_learner(&self, session: &Session) -> Result<bool, Exit> {
-        Ok(self.is_optional && matches!(self.status(session)?, Err(CallError::TimedOut)))
+    /// For a call that may take long. It is not sent if it would only wait for a learner that does not respond.
+    pub(super) fn call_if_responding<S: Service, M: Clone, T>(
+        &self,
+        session: &Session,
+        method: impl AsyncFn(&mut S, Request<M>) -> Result<Response<T>, Status>,
+        request: &M,
+    ) -> Result<T, CallError> {
+        if self.is_optional && matches!(self.status(session), Err(CallError::TimedOut)) {
+            return Err(CallError::TimedOut);
+        }
+        call_endpoint(session, &self.endpoint, method, request)
     }
 
     /// Whether the command succeeds although this endpoint has failed with `error`. If so, it prints a note.
     pub(super) fn tolerates(&self, error: &str) -> bool {
-        let is_tolerated = self.is_optional && error != AWAITS_PROMOTION;
+        // Scripts wait for the promotion of a running learner by its rejection. A replica does not reject.
+        let is_tolerated = self.is_optional && error != NOT_SUPPORTED_FOR_LEARNER.message;
         if is_tolerated {
             let endpoint = printable(&self.endpoint);
             note(&format!(

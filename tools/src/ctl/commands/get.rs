@@ -13,10 +13,11 @@ use tonic::transport::Channel;
 
 use super::learners::note_staleness;
 use crate::cli::{
-    Action, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind, Mode, note, printable, write_out,
+    Code, Command, Exit, Flag, Flags, Format, Invocation, Kind, Mode, note, printable, switch, text_flag,
+    write_out,
 };
 use crate::ctl::client::{CallError, Retry};
-use crate::ctl::print::{Format, Output, Shown, Style};
+use crate::ctl::print::{Output, Shown};
 use crate::ctl::range::{Extent, bounds};
 use crate::ctl::session::Session;
 
@@ -24,28 +25,26 @@ use crate::ctl::session::Session;
 macro_rules! flags {
     ($($own:expr),*) => {&[
         Flag::new("consistency", Kind::Text("l"), "Linearizable(l) or Serializable(s)"),
-        Flag::new("order", Kind::Text(""), "Order of results; ASCEND or DESCEND (ASCEND by default)"),
-        Flag::new("sort-by", Kind::Text(""), "Sort target; CREATE, KEY, MODIFY, VALUE, or VERSION"),
+        text_flag("order", "Order of results; ASCEND or DESCEND (ASCEND by default)"),
+        text_flag("sort-by", "Sort target; CREATE, KEY, MODIFY, VALUE, or VERSION"),
         Flag::new("limit", Kind::Int(0), "Maximum number of results"),
-        Flag::new("prefix", Kind::Bool(false), "Get keys with matching prefix"),
-        Flag::new(
+        switch("prefix", "Get keys with matching prefix"),
+        switch(
             "from-key",
-            Kind::Bool(false),
             "Get keys that are greater than or equal to the given key using byte compare",
         ),
         Flag::new("rev", Kind::Int(0), "Specify the kv revision"),
-        Flag::new("keys-only", Kind::Bool(false), "Get only the keys"),
-        Flag::new("count-only", Kind::Bool(false), "Get only the count"),
-        Flag::new(
+        switch("keys-only", "Get only the keys"),
+        switch("count-only", "Get only the count"),
+        switch(
             "print-value-only",
-            Kind::Bool(false),
             "Only write values when using the \"simple\" output format",
         ),
         Flag::new("min-create-rev", Kind::Int(0), "Minimum create revision"),
         Flag::new("max-create-rev", Kind::Int(0), "Maximum create revision"),
         Flag::new("min-mod-rev", Kind::Int(0), "Minimum modification revision"),
         Flag::new("max-mod-rev", Kind::Int(0), "Maximum modification revision"),
-        Flag::new("stream", Kind::Bool(false), "Use the RangeStream RPC"),
+        switch("stream", "Use the RangeStream RPC"),
         $($own,)*
     ]};
 }
@@ -56,10 +55,8 @@ pub(super) static NATIVE_GET: Command = Command { flags: flags![DECODE, SHOW_MAN
 pub(super) static GET: Command = Command {
     usage: "get [options] <key> [range_end]",
     short: "Gets the key or a range of keys",
-    group: Some(Group::KeyValue),
     flags: flags![],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -68,7 +65,10 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let is_single = request.range_end.is_empty();
     let mut session = Session::open(&mut invocation)?;
     let flags = &invocation.flags;
-    let decoding = requested_decoding(flags, session.style)?;
+    let decoding = if mode == Mode::Native { decoding(flags)? } else { None };
+    if decoding.is_some() && (session.style.format != Format::Simple || session.style.hex) {
+        return Err(Exit::bad_args("--decode is only for `--write-out=simple`, without --hex"));
+    }
     let response = if flags.bool("stream") {
         stream(&session, &request)?
     } else {
@@ -110,9 +110,7 @@ fn stream(session: &Session, request: &pb::RangeRequest) -> Result<pb::RangeResp
         let mut chunks = response.into_inner();
         let mut whole = pb::RangeResponse::default();
         while let Some(chunk) = chunks.message().await? {
-            let Some(mut part) = chunk.range_response else {
-                continue;
-            };
+            let mut part = chunk.range_response.unwrap_or_default();
             whole.kvs.append(&mut part.kvs);
             whole.header = part.header.or(whole.header);
             whole.more |= part.more;
@@ -189,9 +187,8 @@ pub(super) fn is_serializable(consistency: &str) -> Result<bool, Exit> {
     match consistency {
         "l" => Ok(false),
         "s" => Ok(true),
-        _ => {
-            let shown = quote(consistency.as_bytes());
-            Err(Exit::new(Code::BadFeature, format!("unknown consistency flag {shown}")))
+        other => {
+            Err(Exit::new(Code::BadFeature, format!("unknown consistency flag {}", quote(other.as_bytes()))))
         }
     }
 }
@@ -218,25 +215,14 @@ fn sort_target(name: &str) -> Result<SortTarget, Exit> {
 
 // `get --decode`: Kubernetes' objects as YAML, and all other values as escaped bytes.
 
-const DECODE: Flag = Flag::new(
-    "decode",
-    Kind::Bool(false),
-    "Print Kubernetes' objects as YAML, and other values with escapes",
-);
-const SHOW_MANAGED_FIELDS: Flag =
-    Flag::new("show-managed-fields", Kind::Bool(false), "With --decode: print managedFields in full");
+const DECODE: Flag = switch("decode", "Print Kubernetes' objects as YAML, and other values with escapes");
+const SHOW_MANAGED_FIELDS: Flag = switch("show-managed-fields", "With --decode: print managedFields in full");
 
 /// `None` without `--decode`.
-fn requested_decoding(flags: &Flags, style: Style) -> Result<Option<ManagedFields>, Exit> {
-    if style.mode == Mode::Etcd {
-        return Ok(None);
-    }
+pub(super) fn decoding(flags: &Flags) -> Result<Option<ManagedFields>, Exit> {
     match (flags.bool(DECODE.name), flags.bool(SHOW_MANAGED_FIELDS.name)) {
         (false, false) => Ok(None),
         (false, true) => Err(Exit::bad_args("--show-managed-fields needs --decode")),
-        _ if style.format != Format::Simple || style.hex => {
-            Err(Exit::bad_args("--decode is only for `--write-out=simple`, without --hex"))
-        }
         (true, false) => Ok(Some(ManagedFields::Folded)),
         (true, true) => Ok(Some(ManagedFields::Shown)),
     }
@@ -259,6 +245,6 @@ fn print_decoded(kvs: &[KeyValue], shown: Shown, managed_fields: ManagedFields) 
                 printable(&kv.value) + "\n"
             }
         };
-        write_out((heading + &value).as_bytes());
+        write_out(heading + &value);
     }
 }

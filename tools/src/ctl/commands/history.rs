@@ -16,9 +16,9 @@ use server_base::admin_api::gravenpb::{
 };
 use tonic::transport::Channel;
 
-use super::watch_stream::WatchStream;
+use super::watch_stream::{WatchStream, WatchUpdate};
 use crate::cli::Exit;
-use crate::ctl::client::{CallError, Retry, StatusText};
+use crate::ctl::client::{CallError, Retry};
 use crate::ctl::range::{Extent, ZERO, bounds};
 use crate::ctl::session::Session;
 
@@ -41,7 +41,7 @@ pub(super) fn retry_rate_limited<T>(call: impl Fn() -> Result<T, CallError>) -> 
     loop {
         match call() {
             Err(CallError::Status(status))
-                if features::limiter::is_rate_rejection(status.code.into(), &status.message)
+                if features::limiter::is_rate_rejection(status.code().into(), status.message())
                     && started.elapsed() < RATE_LIMIT_TIMEOUT =>
             {
                 std::thread::sleep(RATE_LIMIT_BACKOFF);
@@ -88,7 +88,7 @@ impl<'s> Prefix<'s> {
 
     pub(super) fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, CallError> {
         let limit = if request.limit > 1 { MAX_RESPONSE_BYTES } else { usize::MAX };
-        let limit = limit.min(self.session.client.max_receive_bytes());
+        let limit = limit.min(self.session.client.settings.max_receive_bytes);
         let range = async |kv: &mut KvClient<Channel>, sent: tonic::Request<pb::RangeRequest>| {
             kv.clone().max_decoding_message_size(limit).range(sent).await
         };
@@ -97,8 +97,21 @@ impl<'s> Prefix<'s> {
 
     /// The current revision, by a linearizable read.
     pub(super) fn header(&self) -> Result<pb::ResponseHeader, Exit> {
-        let request = pb::RangeRequest { key: self.key.clone(), count_only: true, ..Default::default() };
-        Ok(self.range(&request).map_err(Exit::error)?.header.unwrap_or_default())
+        Ok(self.count_first_key(0)?.header.unwrap_or_default())
+    }
+
+    /// Whether the cluster's history no longer has this revision.
+    pub(super) fn is_compacted(&self, revision: i64) -> bool {
+        self.count_first_key(revision).is_err_and(|failure| failure.has_message(COMPACTED))
+    }
+
+    fn count_first_key(&self, revision: i64) -> Result<pb::RangeResponse, CallError> {
+        self.range(&pb::RangeRequest {
+            key: self.key.clone(),
+            revision,
+            count_only: true,
+            ..Default::default()
+        })
     }
 
     /// Passes the events after revision `after`, up to `until`, to `each`. A revision is never split.
@@ -134,15 +147,15 @@ impl<'s> Prefix<'s> {
                 stream.request_progress();
                 continue;
             };
-            for update in updates {
-                match (update.end, update.report.compact_revision) {
+            for WatchUpdate { response, end, .. } in updates {
+                match (end, response.compact_revision) {
                     (None, _) => {}
                     (Some(_), revision @ 1..) => return Ok(Replayed::CompactedAt(revision)),
                     (Some(why), _) => return Err(Exit::error(why)),
                 }
-                let events = update.report.events.unwrap_or_default();
+                let events = response.events;
                 each(&events[..events.partition_point(|event| revision_of(event) <= until)])?;
-                let header = update.report.header.unwrap_or_default();
+                let header = response.header.unwrap_or_default();
                 if events.last().map_or(header.revision, revision_of) >= until {
                     return Ok(Replayed::Completely);
                 }
@@ -153,7 +166,7 @@ impl<'s> Prefix<'s> {
     /// `None` if the member is etcd.
     pub(super) fn times(&self, request: RevisionTimesRequest) -> Result<Option<RevisionTimesResponse>, Exit> {
         match self.session.unary(Retry::Yes, UsageClient::revision_times, &request) {
-            Err(CallError::Status(StatusText { code: tonic::Code::Unimplemented, .. })) => Ok(None),
+            Err(failure) if failure.has_code(tonic::Code::Unimplemented) => Ok(None),
             response => response.map(Some).map_err(Exit::error),
         }
     }

@@ -6,7 +6,6 @@
 //! after the last revision that it has seen, so it would miss the other keys of a revision.
 
 use std::cell::Cell;
-use std::iter::Peekable;
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -19,12 +18,12 @@ use prost::Message;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::super::password;
 use super::history::revision_of;
-use super::watch_stream::WatchStream;
-use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, Mode, write_out};
+use super::watch_stream::{WatchStream, WatchUpdate};
+use crate::cli::{Command, Exit, Flag, Flags, Invocation, Kind, Mode, switch, text_flag, write_out};
 use crate::ctl::client::{CallError, Client, Retry};
-use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrently};
+use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, batches, try_concurrently};
+use crate::ctl::password;
 use crate::ctl::range::{Extent, bounds};
 use crate::ctl::session::Session;
 use crate::ctl::settings::{GLOBAL, Settings};
@@ -32,54 +31,40 @@ use crate::ctl::settings::{GLOBAL, Settings};
 pub(super) static MAKE_MIRROR: Command = Command {
     usage: "make-mirror [options] <destination>",
     short: "Makes a mirror at the destination etcd cluster",
-    group: Some(Group::Utility),
     flags: &[
-        Flag::new("prefix", Kind::Text(""), "Key-value prefix to mirror"),
+        text_flag("prefix", "Key-value prefix to mirror"),
         Flag::new("rev", Kind::Int(0), "Specify the kv revision to start to mirror"),
         Flag::new(
             "max-txn-ops",
             Kind::Uint(128),
             "Maximum number of operations permitted in a transaction during syncing updates.",
         ),
-        Flag::new(
+        text_flag(
             "dest-prefix",
-            Kind::Text(""),
             "destination prefix to mirror a prefix to a different prefix in the destination cluster",
         ),
-        Flag::new(
-            "no-dest-prefix",
-            Kind::Bool(false),
-            "mirror key-values to the root of the destination cluster",
-        ),
-        Flag::new(
+        switch("no-dest-prefix", "mirror key-values to the root of the destination cluster"),
+        text_flag(
             "dest-cert",
-            Kind::Text(""),
             "Identify secure client using this TLS certificate file for the destination cluster",
         ),
-        Flag::new("dest-key", Kind::Text(""), "Identify secure client using this TLS key file"),
-        Flag::new(
-            "dest-cacert",
-            Kind::Text(""),
-            "Verify certificates of TLS enabled secure servers using this CA bundle",
-        ),
+        text_flag("dest-key", "Identify secure client using this TLS key file"),
+        text_flag("dest-cacert", "Verify certificates of TLS enabled secure servers using this CA bundle"),
         Flag::new(
             "dest-insecure-transport",
             Kind::Bool(true),
             "Disable transport security for client connections",
         ),
-        Flag::new(
+        text_flag(
             "dest-user",
-            Kind::Text(""),
             "Destination username[:password] for authentication (prompt if password is not supplied)",
         ),
-        Flag::new(
+        text_flag(
             "dest-password",
-            Kind::Text(""),
             "Destination password for authentication (if this option is used, --user option shouldn't include password)",
         ),
     ],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 const PAGE_KEYS: i64 = 1000;
@@ -98,11 +83,9 @@ struct Mirror<'a> {
 }
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let [endpoint] = invocation.args.as_slice() else {
-        return Err(Exit::bad_args("make-mirror takes one destination argument"));
-    };
+    let [endpoint] = invocation.arguments("make-mirror takes one destination argument")?;
     let mode = invocation.mode();
-    let settings = destination(&invocation.flags, endpoint, mode)?;
+    let settings = destination(&invocation.flags, &endpoint, mode)?;
     let session = Session::open(&mut invocation)?;
     let destination = Client::new(settings)?;
     session.run(destination.authenticate(session.deadline()))?;
@@ -130,11 +113,11 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         let report = async {
             loop {
                 tokio::time::sleep(PROGRESS_INTERVAL).await;
-                write_out(format!("{}\n", mirror.copied.get()).as_bytes());
+                write_out(format!("{}\n", mirror.copied.get()));
             }
         };
         tokio::select! {
-            end = mirror.follow(since) => end.map_err(Exit::error),
+            end = mirror.follow(since) => end,
             () = report => Ok(()),
         }
     })
@@ -168,34 +151,21 @@ fn destination(flags: &Flags, endpoint: &[u8], mode: Mode) -> Result<Settings, E
 
 impl Mirror<'_> {
     /// Copies all keys if `since` is 0, then mirrors the changes after that revision. Returns only on failure.
-    async fn follow(&self, mut since: i64) -> Result<(), String> {
+    async fn follow(&self, mut since: i64) -> Result<(), Exit> {
         if since == 0 {
-            since = self.copy().await.map_err(|failure| failure.to_string())?;
+            since = self.copy().await?;
         }
         let (key, range_end) = bounds(&self.prefix, Extent::Prefix);
-        let mut stream = WatchStream::new(&self.session.client);
-        stream.watch(pb::WatchCreateRequest {
-            key,
-            range_end,
-            start_revision: since + 1,
-            ..Default::default()
-        });
+        let mut stream = WatchStream::of_range(&self.session.client, key, range_end, since + 1);
         loop {
-            for report in stream.next().await {
-                let events = report.report.events.unwrap_or_default();
-                for changes in events.chunk_by(|a, b| revision_of(a) == revision_of(b)) {
-                    let requests = changes.iter().map(|event| self.change(event)).collect();
-                    self.store(requests).await.map_err(|failure| failure.to_string())?;
+            for WatchUpdate { response, end, .. } in stream.next().await {
+                for changes in response.events.chunk_by(|a, b| revision_of(a) == revision_of(b)) {
+                    self.store(changes).await?;
                 }
-                match report.end {
-                    None => {}
+                if let Some(why) = end {
                     // etcdctl reports no reason other than compaction.
-                    Some(_)
-                        if self.session.style.mode == Mode::Etcd && report.report.compact_revision == 0 =>
-                    {
-                        return Err("<nil>".to_owned());
-                    }
-                    Some(why) => return Err(why),
+                    let is_hidden = self.session.style.mode == Mode::Etcd && response.compact_revision == 0;
+                    return Err(Exit::error(if is_hidden { "<nil>" } else { &why }));
                 }
             }
         }
@@ -208,20 +178,15 @@ impl Mirror<'_> {
         let now = pb::RangeRequest { key: Bytes::copy_from_slice(key), ..Default::default() };
         let now = self.session.client.unary(Retry::Yes, None, KvClient::range, &now).await?;
         let revision = now.header.unwrap_or_default().revision;
-        let (mut key, range_end) = bounds(&self.prefix, Extent::Prefix);
+        let (key, range_end) = bounds(&self.prefix, Extent::Prefix);
+        let mut request =
+            pb::RangeRequest { key, range_end, limit: PAGE_KEYS, revision, ..Default::default() };
         loop {
-            let page = pb::RangeRequest {
-                key,
-                range_end: range_end.clone(),
-                limit: PAGE_KEYS,
-                revision,
-                ..Default::default()
-            };
-            let page = self.session.client.unary(Retry::Yes, None, KvClient::range, &page).await?;
+            let page = self.session.client.unary(Retry::Yes, None, KvClient::range, &request).await?;
             let last = page.kvs.last().map(|kv| kv.key.clone());
             self.put_each(page.kvs).await?;
             match last {
-                Some(last) if page.more => key = [&last[..], b"\0"].concat().into(),
+                Some(last) if page.more => request.key = [&last[..], b"\0"].concat().into(),
                 _ => return Ok(revision),
             }
         }
@@ -244,11 +209,9 @@ impl Mirror<'_> {
 
     /// Writes each key with a revision of its own.
     async fn put_each(&self, kvs: Vec<KeyValue>) -> Result<(), CallError> {
-        let mut puts = kvs.into_iter().map(|kv| self.put(kv)).peekable();
-        while puts.peek().is_some() {
-            let batch = take_batch(&mut puts, Message::encoded_len, MAX_CALLS, MAX_CALLS_BYTES);
-            let put = |mut kv: KvClient<Channel>, request| async move { kv.put(request).await };
-            let responses = try_concurrently(&self.destination, None, batch.clone(), put).await;
+        let puts = kvs.into_iter().map(|kv| self.put(kv));
+        for batch in batches(puts, Message::encoded_len, MAX_CALLS, MAX_CALLS_BYTES) {
+            let responses = try_concurrently(&self.destination, None, KvClient::put, &batch).await;
             for (put, response) in batch.into_iter().zip(responses) {
                 if response.is_none() {
                     self.send(put, KvClient::put).await?;
@@ -266,24 +229,20 @@ impl Mirror<'_> {
 
     /// Writes one revision of the source in as few txns as possible. A single operation needs no txn, so its request
     /// keeps its original size.
-    async fn store(&self, requests: Vec<Request>) -> Result<(), CallError> {
-        let mut requests = requests.into_iter().peekable();
-        while requests.peek().is_some() {
-            let max_bytes = MAX_TXN_BYTES - TXN_OVERHEAD_BYTES;
-            let mut batch = take_batch(&mut requests, Request::encoded_len, self.max_txn_ops, max_bytes);
+    async fn store(&self, changes: &[Event]) -> Result<(), CallError> {
+        let requests = changes.iter().map(|event| self.change(event));
+        let max_bytes = MAX_TXN_BYTES - TXN_OVERHEAD_BYTES;
+        for mut batch in batches(requests, Request::encoded_len, self.max_txn_ops, max_bytes) {
             let count = batch.len() as u64;
             match batch.pop() {
-                Some(Request::RequestPut(put)) if batch.is_empty() => {
-                    self.send(put, KvClient::put).await?;
-                }
+                Some(Request::RequestPut(put)) if batch.is_empty() => self.send(put, KvClient::put).await?,
                 Some(Request::RequestDeleteRange(delete)) if batch.is_empty() => {
                     self.send(delete, KvClient::delete_range).await?;
                 }
                 last => {
                     let all = batch.into_iter().chain(last);
                     let success = all.map(|request| pb::RequestOp { request: Some(request) }).collect();
-                    let txn = pb::TxnRequest { success, ..Default::default() };
-                    self.send(txn, KvClient::txn).await?;
+                    self.send(pb::TxnRequest { success, ..Default::default() }, KvClient::txn).await?;
                 }
             }
             self.copied.set(self.copied.get() + count);
@@ -295,25 +254,8 @@ impl Mirror<'_> {
         &self,
         message: M,
         method: impl AsyncFn(&mut KvClient<Channel>, tonic::Request<M>) -> Result<Response<T>, Status>,
-    ) -> Result<T, CallError> {
+    ) -> Result<(), CallError> {
         self.destination.check_size(&message)?;
-        self.destination.unary(Retry::Yes, None, method, &message).await
+        self.destination.unary(Retry::Yes, None, method, &message).await.map(drop)
     }
-}
-
-/// Takes the next items up to these limits, and at least one.
-fn take_batch<T>(
-    items: &mut Peekable<impl Iterator<Item = T>>,
-    size: impl Fn(&T) -> usize,
-    max_items: usize,
-    max_bytes: usize,
-) -> Vec<T> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
-    while let Some(item) = items.next_if(|item| {
-        bytes += size(item);
-        batch.is_empty() || batch.len() < max_items && bytes <= max_bytes
-    }) {
-        batch.push(item);
-    }
-    batch
 }

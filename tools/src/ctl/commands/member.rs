@@ -7,17 +7,13 @@ use base::text;
 
 use super::endpoint::call_endpoint;
 use super::get::is_serializable;
-use crate::cli::{Action, Arguments, Command, Exit, Flag, Group, Invocation, Kind, Mode};
+use crate::cli::{Arguments, Command, Exit, Flag, Invocation, Kind, Mode, switch, text_flag};
 use crate::ctl::client::{CallError, Retry};
 use crate::ctl::print::{ClusterChange, Output};
 use crate::ctl::session::Session;
 
-pub(super) static MEMBER: Command = overview!(
-    "member",
-    "Membership related commands",
-    Group::ClusterMaintenance,
-    &[&LIST, &ADD, &PROMOTE, &REMOVE, &UPDATE]
-);
+pub(super) static MEMBER: Command =
+    overview!("member", "Membership related commands", &[&LIST, &ADD, &PROMOTE, &REMOVE, &UPDATE]);
 
 static LIST: Command = Command {
     usage: "list",
@@ -27,19 +23,17 @@ The items in the lists are ID, Status, Name, Peer Addrs, Client Addrs, Is Learne
 ",
     flags: &[Flag::new("consistency", Kind::Text("l"), "Linearizable(l) or Serializable(s)")],
     arguments: Arguments::Rejected,
-    action: Action::Run(list),
-    ..Command::EMPTY
+    ..Command::running(list)
 };
 
 static ADD: Command = Command {
     usage: "add <memberName> [options]",
     short: "Adds a member into the cluster",
     flags: &[
-        Flag::new("learner", Kind::Bool(false), "indicates if the new member is raft learner"),
-        Flag::new("peer-urls", Kind::Text(""), "comma separated peer URLs for the new member."),
+        switch("learner", "indicates if the new member is raft learner"),
+        text_flag("peer-urls", "comma separated peer URLs for the new member."),
     ],
-    action: Action::Run(add),
-    ..Command::EMPTY
+    ..Command::running(add)
 };
 
 static REMOVE: Command = Command::new("remove <memberID>", "Removes a member from the cluster", remove);
@@ -47,17 +41,15 @@ static REMOVE: Command = Command::new("remove <memberID>", "Removes a member fro
 static UPDATE: Command = Command {
     usage: "update <memberID> [options]",
     short: "Updates a member in the cluster",
-    flags: &[Flag::new("peer-urls", Kind::Text(""), "comma separated peer URLs for the updated member.")],
-    action: Action::Run(update),
-    ..Command::EMPTY
+    flags: &[text_flag("peer-urls", "comma separated peer URLs for the updated member.")],
+    ..Command::running(update)
 };
 
 static PROMOTE: Command = Command {
     usage: "promote <memberID>",
     short: "Promotes a non-voting member in the cluster",
     long: "Promotes a non-voting learner member to a voting one in the cluster.\n",
-    action: Action::Run(promote),
-    ..Command::EMPTY
+    ..Command::running(promote)
 };
 
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -96,22 +88,21 @@ fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let request = pb::MemberRemoveRequest { id: member_id(&invocation.args)? };
+    let request = pb::MemberRemoveRequest { id: member_id(&invocation)? };
     let session = Session::open_for_change(&mut invocation)?;
     let response = session.unary(Retry::No, ClusterClient::member_remove, &request)?;
     session.print(&changed(request.id, "removed from", response.header, response.members))
 }
 
 fn update(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let request =
-        pb::MemberUpdateRequest { id: member_id(&invocation.args)?, peer_urls: peer_urls(&invocation)? };
+    let request = pb::MemberUpdateRequest { id: member_id(&invocation)?, peer_urls: peer_urls(&invocation)? };
     let session = Session::open_for_change(&mut invocation)?;
     let response = session.unary(Retry::No, ClusterClient::member_update, &request)?;
     session.print(&changed(request.id, "updated in", response.header, response.members))
 }
 
 fn promote(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let request = pb::MemberPromoteRequest { id: member_id(&invocation.args)? };
+    let request = pb::MemberPromoteRequest { id: member_id(&invocation)? };
     let session = Session::open_for_change(&mut invocation)?;
     let response = session.unary(Retry::No, ClusterClient::member_promote, &request)?;
     session.print(&changed(request.id, "promoted in", response.header, response.members))
@@ -136,45 +127,35 @@ fn new_name(args: &[Vec<u8>]) -> Result<String, Exit> {
     words.next().ok_or_else(|| Exit::bad_args("member name not provided"))
 }
 
-fn member_id(args: &[Vec<u8>]) -> Result<u64, Exit> {
-    let [id] = args else { return Err(Exit::bad_args("member ID is not provided")) };
-    text::parse_uint(id, 16)
+fn member_id(invocation: &Invocation<'_>) -> Result<u64, Exit> {
+    let [id] = invocation.arguments("member ID is not provided")?;
+    text::parse_uint(&id, 16)
         .map_err(|why| Exit::bad_args(format!("bad member ID arg ({why}), expecting ID in Hex")))
 }
 
 fn peer_urls(invocation: &Invocation<'_>) -> Result<Vec<String>, Exit> {
-    let checked = |url: &str| match net::discovery::Url::parse(url.trim()) {
-        Ok(url) => Ok(url.text),
-        Err(why) => Err(Exit::error(why)),
-    };
+    let checked = |url: &str| net::discovery::Url::parse(url.trim()).map(|url| url.text).map_err(Exit::error);
     match invocation.flags.text("peer-urls") {
         "" => Err(Exit::bad_args("member peer urls not provided")),
         urls => urls.split(',').map(checked).collect(),
     }
 }
 
-pub(super) static MOVE_LEADER: Command = Command {
-    usage: "move-leader <transferee-member-id>",
-    short: "Transfers leadership to another etcd cluster member.",
-    group: Some(Group::ClusterMaintenance),
-    action: Action::Run(move_leader),
-    ..Command::EMPTY
-};
+pub(super) static MOVE_LEADER: Command = Command::new(
+    "move-leader <transferee-member-id>",
+    "Transfers leadership to another etcd cluster member.",
+    move_leader,
+);
 
 fn move_leader(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let [target] = invocation.args.as_slice() else {
-        return Err(Exit::bad_args("move-leader command needs 1 argument"));
-    };
-    let target_id = base::text::parse_uint(target, 16).map_err(Exit::bad_args)?;
+    let [target] = invocation.arguments("move-leader command needs 1 argument")?;
+    let target_id = text::parse_uint(&target, 16).map_err(Exit::bad_args)?;
     let session = Session::open_for_change(&mut invocation)?;
     let (endpoint, leader) = leader(&session)?;
     let request = pb::MoveLeaderRequest { target_id };
     let response = call_endpoint(&session, endpoint, MaintenanceClient::move_leader, &request)?;
-    let change = ClusterChange::LeaderMoved(response?);
-    session.print(&Output::Cluster {
-        message: format!("Leadership transferred from {leader:x} to {target_id:x}"),
-        change,
-    })
+    let message = format!("Leadership transferred from {leader:x} to {target_id:x}");
+    session.print(&Output::Cluster { message, change: ClusterChange::LeaderMoved(response) })
 }
 
 /// Finds the leader's endpoint and id. etcdctl fails at the first endpoint that is down; native mode tries the rest.
@@ -182,7 +163,7 @@ fn leader(session: &Session) -> Result<(&str, u64), Exit> {
     let endpoints = session.client.endpoints();
     let mut error = Exit::bad_args(format!("no leader endpoint given at [{}]", endpoints.join(" ")));
     for endpoint in endpoints {
-        match call_endpoint(session, endpoint, MaintenanceClient::status, &pb::StatusRequest {})? {
+        match call_endpoint(session, endpoint, MaintenanceClient::status, &pb::StatusRequest {}) {
             Ok(status) if status.header.unwrap_or_default().member_id == status.leader => {
                 return Ok((endpoint, status.leader));
             }

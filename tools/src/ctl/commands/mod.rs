@@ -2,12 +2,11 @@
 
 /// A command of etcdctl that only lists its subcommands.
 macro_rules! overview {
-    ($name:literal, $about:literal, $group:expr, $subcommands:expr) => {
+    ($name:literal, $about:literal,  $subcommands:expr) => {
         Command {
             usage: $name,
             short: concat!($about, ". Use `{ctl} ", $name, " --help` to see subcommands"),
             long: $about,
-            group: Some($group),
             subcommands: $subcommands,
             ..Command::EMPTY
         }
@@ -58,7 +57,18 @@ pub(crate) fn read_script(text: &[u8]) {
 use super::settings::GLOBAL;
 use crate::cli::completion::COMPLETION;
 use crate::cli::help::HELP;
-use crate::cli::{Action, Arguments, Command, Exit, Group, Invocation, Mode, Removed, flag_table, write_out};
+use crate::cli::{Command, Exit, Invocation, Mode, Removed, flag_table, write_out};
+
+const GROUPS: &[(&str, &str)] = &[
+    ("Key-value commands", "changes compaction del deleted get lease put txn undo watch"),
+    (
+        "Cluster maintenance commands",
+        "alarm console defrag doctor downgrade du endpoint limit member move-leader snapshot top witness",
+    ),
+    ("Concurrency commands", "elect lock"),
+    ("Authentication commands", "auth role user"),
+    ("Utility commands", "check completion help make-mirror options version"),
+];
 
 /// Mistakes in etcdctl's help and their replacements, in the order of the commands.
 const CORRECTIONS: &[(&str, &str)] = &[
@@ -149,6 +159,7 @@ static ETCDCTL: Command = Command { subcommands: commands![&get::GET], ..COMMON 
 const COMMON: Command = Command {
     short: "A simple command line client for etcd3.",
     inherited: &GLOBAL,
+    groups: GROUPS,
     corrections: CORRECTIONS,
     removed: REMOVED,
     ..Command::EMPTY
@@ -204,35 +215,37 @@ const REMOVED: &[Removed] = &[
     ),
 ];
 
-static OPTIONS: Command = Command {
-    usage: "options",
-    short: "Show the global command-line flags",
-    group: Some(Group::Utility),
-    arguments: Arguments::Rejected,
-    action: Action::Run(print_options),
-    ..Command::EMPTY
-};
+static OPTIONS: Command =
+    Command::without_arguments("options", "Show the global command-line flags", print_options);
 
 fn print_options(_: Invocation<'_>) -> Result<(), Exit> {
     let table = flag_table(&GLOBAL.iter().collect::<Vec<_>>(), None);
-    write_out(format!("The following options can be passed to any command:\n\n{table}").as_bytes());
+    write_out(format!("The following options can be passed to any command:\n\n{table}"));
     Ok(())
 }
 
-static VERSION: Command = Command {
-    usage: "version",
-    short: "Prints the version of etcdctl",
-    group: Some(Group::Utility),
-    arguments: Arguments::Rejected,
-    action: Action::Run(print_version),
-    ..Command::EMPTY
-};
+static VERSION: Command =
+    Command::without_arguments("version", "Prints the version of etcdctl", print_version);
 
 /// Prints the emulated etcd version first, in the form that scripts expect.
 fn print_version(invocation: Invocation<'_>) -> Result<(), Exit> {
     write_out(b"etcdctl version: 3.7.1\nAPI version: 3.7\n");
     if invocation.mode() == Mode::Native {
-        write_out(concat!("gravenctl version: ", env!("CARGO_PKG_VERSION"), "\n").as_bytes());
+        write_out(concat!("gravenctl version: ", env!("CARGO_PKG_VERSION"), "\n"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_help_lists_each_command_under_one_heading() {
+        let mut listed = Vec::from_iter(GROUPS.iter().flat_map(|(_, names)| names.split(' ')));
+        let mut commands = Vec::from_iter(ROOT.subcommands.iter().map(|command| command.name()));
+        listed.sort_unstable();
+        commands.sort_unstable();
+        assert_eq!(listed, commands);
+    }
 }

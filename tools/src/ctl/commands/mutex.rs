@@ -25,8 +25,8 @@ use tokio::sync::oneshot;
 
 use super::child;
 use super::lease::keep_alive_until_gone;
-use super::watch_stream::WatchStream;
-use crate::cli::{Action, Code, Command, Exit, Flag, Group, Invocation, Kind, Mode, write_err};
+use super::watch_stream::{WatchStream, WatchUpdate};
+use crate::cli::{Code, Command, Exit, Flag, Invocation, Kind, Mode, write_err};
 use crate::ctl::client::{CallError, Retry};
 use crate::ctl::print::Output;
 use crate::ctl::range::prefix_end;
@@ -41,12 +41,26 @@ pub(super) struct LockRequest<'a> {
     pub(super) ttl: i64,
     /// The command to run while holding the mutex. If empty, the mutex is held until a signal arrives.
     pub(super) command: &'a [Vec<u8>],
+    pub(super) texts: &'static Texts,
+}
+
+/// What `lock` and `elect` word differently.
+pub(super) struct Texts {
     /// The environment variables that pass the key and its revision to the command.
     pub(super) variables: [&'static str; 2],
     /// The errors for an expired lease: while waiting, and while holding the mutex.
     pub(super) expired: [&'static str; 2],
     /// The error if the key is gone right after it was acquired.
     pub(super) gone: Option<&'static str>,
+}
+
+/// One process's turn at the mutex.
+struct Contender<'a> {
+    session: &'a Session,
+    lock: &'a LockRequest<'a>,
+    key: Bytes,
+    stop: StopSignals,
+    lease_lost: Pin<&'a mut dyn Future<Output = ()>>,
 }
 
 pub(super) fn hold(session: &Session, lock: &LockRequest<'_>) -> Result<(), Exit> {
@@ -58,19 +72,18 @@ pub(super) fn hold(session: &Session, lock: &LockRequest<'_>) -> Result<(), Exit
         let key = Bytes::from([lock.name, format!("/{:x}", lease.id).as_bytes()].concat());
         let acquired = tokio::select! {
             biased;
-            () = &mut lease_lost => return Err(Exit::error(lock.expired[0])),
+            () = &mut lease_lost => return Err(Exit::error(lock.texts.expired[0])),
             _ = stop.next() => Err(Exit::error("context canceled")),
             acquired = acquire(session, lock, &key, lease.id) => acquired.map_err(Exit::error),
         };
+        let mut own = Contender { session, lock, key, stop, lease_lost };
         let result = match acquired {
             Err(exit) => Err(exit),
-            Ok(_) if lock.command.is_empty() => {
-                show_and_wait(session, lock, &key, &mut stop, lease_lost.as_mut()).await
-            }
-            Ok(revision) => execute(session, lock, &key, revision, &mut stop, lease_lost.as_mut()).await,
+            Ok(_) if lock.command.is_empty() => show_and_wait(&mut own).await,
+            Ok(revision) => execute(&mut own, revision).await,
         };
         // An error of the command takes precedence over an error of the release.
-        result.and(release(session, &key, lease.id).await.map_err(Exit::error))
+        result.and(release(session, &own.key, lease.id).await.map_err(Exit::error))
     })
 }
 
@@ -169,60 +182,46 @@ async fn acquire(
 }
 
 async fn wait_for_deletion(session: &Session, key: Bytes, revision: i64) -> Result<(), CallError> {
-    let mut stream = WatchStream::new(&session.client);
-    stream.watch(pb::WatchCreateRequest { key, start_revision: revision, ..Default::default() });
+    let mut stream = WatchStream::of_range(&session.client, key, Bytes::new(), revision);
     loop {
-        for report in stream.next().await {
-            let events = report.report.events.unwrap_or_default();
+        for WatchUpdate { response, end, .. } in stream.next().await {
+            let is_deleted = response.events.iter().any(|event| event.r#type() == EventType::Delete);
             // After a compaction, the caller has to read the keys again.
-            if events.iter().any(|event| event.r#type() == EventType::Delete)
-                || report.report.compact_revision > 0
-            {
+            if is_deleted || response.compact_revision > 0 {
                 return Ok(());
             }
-            if let Some(why) = report.end {
+            if let Some(why) = end {
                 return Err(tonic::Status::failed_precondition(why).into());
             }
         }
     }
 }
 
-async fn show_and_wait(
-    session: &Session,
-    lock: &LockRequest<'_>,
-    key: &Bytes,
-    stop: &mut StopSignals,
-    lease_lost: Pin<&mut impl Future<Output = ()>>,
-) -> Result<(), Exit> {
+async fn show_and_wait(own: &mut Contender<'_>) -> Result<(), Exit> {
+    let Contender { session, lock, key, stop, lease_lost } = own;
     let request = pb::RangeRequest { key: key.clone(), ..Default::default() };
     let response = session.client.unary(Retry::Yes, None, KvClient::range, &request).await?;
-    if let (true, Some(gone)) = (response.kvs.is_empty(), lock.gone) {
+    if let (true, Some(gone)) = (response.kvs.is_empty(), lock.texts.gone) {
         return Err(Exit::error(gone));
     }
     session.print(&Output::Get(response))?;
     tokio::select! {
         _ = stop.next() => Ok(()),
-        () = lease_lost => Err(Exit::error(lock.expired[1])),
+        () = lease_lost => Err(Exit::error(lock.texts.expired[1])),
     }
 }
 
 /// Runs the command to completion. In native mode the command inherits stdin, and gets SIGTERM when this process does
 /// or when the lease is lost. etcdctl lets it keep running.
-async fn execute(
-    session: &Session,
-    lock: &LockRequest<'_>,
-    key: &Bytes,
-    revision: i64,
-    stop: &mut StopSignals,
-    mut lease_lost: Pin<&mut impl Future<Output = ()>>,
-) -> Result<(), Exit> {
+async fn execute(own: &mut Contender<'_>, revision: i64) -> Result<(), Exit> {
+    let Contender { session, lock, key, stop, lease_lost } = own;
     let is_native = session.style.mode == Mode::Native;
     let mut command = child::command(lock.command);
     if !is_native {
         command.stdin(Stdio::null());
     }
     let key = OsStr::from_bytes(key).to_owned();
-    for (name, value) in lock.variables.into_iter().zip([key, revision.to_string().into()]) {
+    for (name, value) in lock.texts.variables.into_iter().zip([key, revision.to_string().into()]) {
         // With nested locks, etcdctl's command sees the variables of the outer lock.
         if is_native || std::env::var_os(name).is_none() {
             command.env(name, value);
@@ -244,10 +243,10 @@ async fn execute(
                     let _ = kill_process(pid, signal);
                 }
             }
-            () = &mut lease_lost, if !is_lost => {
+            () = lease_lost.as_mut(), if !is_lost => {
                 is_lost = true;
                 if is_native {
-                    write_err(&format!("{}: ending the command\n", lock.expired[1]));
+                    write_err(&format!("{}: ending the command\n", lock.texts.expired[1]));
                     let _ = kill_process(pid, Signal::TERM);
                 }
             }
@@ -255,16 +254,11 @@ async fn execute(
     };
     let status = status.map_err(Exit::error)?;
     if is_lost && is_native {
-        return Err(Exit::error(lock.expired[1]));
+        return Err(Exit::error(lock.texts.expired[1]));
     }
-    match child::failure(status) {
-        None => Ok(()),
-        // Go reports exit code -1 for a signal.
-        Some(why) => {
-            let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(255);
-            Err(Exit::new(Code::Other(code), why))
-        }
-    }
+    // Go reports exit code -1 for a signal.
+    let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(255);
+    child::failure(status).map_or(Ok(()), |why| Err(Exit::new(Code::Other(code), why)))
 }
 
 /// Deletes the key, so that the next contender need not wait for the lease to expire. etcdctl does not revoke the
@@ -285,10 +279,14 @@ async fn release(session: &Session, key: &Bytes, lease: i64) -> Result<(), CallE
 pub(super) static LOCK: Command = Command {
     usage: "lock <lockname> [exec-command arg1 arg2 ...]",
     short: "Acquires a named lock",
-    group: Some(Group::Concurrency),
     flags: &[Flag::new("ttl", Kind::Int(10), "timeout for session")],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
+};
+
+const TEXTS: Texts = Texts {
+    variables: ["ETCD_LOCK_KEY", "ETCD_LOCK_REV"],
+    expired: ["mutex: session is expired", "session expired"],
+    gone: Some("lock lost on init"),
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -296,17 +294,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         return Err(Exit::bad_args("lock takes a lock name argument and an optional command to execute"));
     }
     let session = Session::open(&mut invocation)?;
-    let ttl = invocation.flags.int("ttl");
-    hold(
-        &session,
-        &LockRequest {
-            name: &invocation.args[0],
-            value: b"",
-            ttl: if ttl > 0 { ttl } else { DEFAULT_TTL },
-            command: &invocation.args[1..],
-            variables: ["ETCD_LOCK_KEY", "ETCD_LOCK_REV"],
-            expired: ["mutex: session is expired", "session expired"],
-            gone: Some("lock lost on init"),
-        },
-    )
+    let ttl = Some(invocation.flags.int("ttl")).filter(|ttl| *ttl > 0).unwrap_or(DEFAULT_TTL);
+    let (name, command) = (&invocation.args[0], &invocation.args[1..]);
+    hold(&session, &LockRequest { name, value: b"", ttl, command, texts: &TEXTS })
 }

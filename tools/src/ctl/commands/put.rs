@@ -5,7 +5,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use base::text::parse_int;
 
 use super::input;
-use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, Mode};
+use crate::cli::{Command, Exit, Flag, Flags, Invocation, Kind, Mode, switch};
 use crate::ctl::client::Retry;
 use crate::ctl::print::Output;
 use crate::ctl::session::Session;
@@ -32,15 +32,13 @@ For example,
 $ cat file | put <key>
 will store the content of the file to <key>.
 ",
-    group: Some(Group::KeyValue),
     flags: &[
         Flag::new("lease", Kind::Text("0"), "lease ID (in hexadecimal) to attach to the key"),
-        Flag::new("prev-kv", Kind::Bool(false), "return the previous key-value pair before modification"),
-        Flag::new("ignore-value", Kind::Bool(false), "updates the key using its current value"),
-        Flag::new("ignore-lease", Kind::Bool(false), "updates the key using its current lease"),
+        switch("prev-kv", "return the previous key-value pair before modification"),
+        switch("ignore-value", "updates the key using its current value"),
+        switch("ignore-lease", "updates the key using its current lease"),
     ],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {

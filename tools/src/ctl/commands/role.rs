@@ -6,10 +6,9 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
 use bytes::Bytes;
 
-use super::auth::{auth_deadline, call_auth, name};
-use super::user::{print_changed, single_name};
-use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, Mode};
-use crate::ctl::client::{Deadline, Retry};
+use super::auth::{call_auth, name, names, print_changed};
+use crate::cli::{Command, Exit, Flags, Invocation, Mode, switch};
+use crate::ctl::client::Retry;
 use crate::ctl::print::{Access, Output};
 use crate::ctl::range::{Extent, ZERO, bounds};
 use crate::ctl::session::Session;
@@ -17,11 +16,10 @@ use crate::ctl::session::Session;
 pub(super) static ROLE: Command = overview!(
     "role",
     "Role related commands",
-    Group::Authentication,
     &[&ADD, &DELETE, &GET, &LIST, &GRANT_PERMISSION, &REVOKE_PERMISSION]
 );
 
-static ADD: Command = Command::new("add <role name>", "Adds a new role", run_add);
+static ADD: Command = Command::new("add <role name>", "Adds a new role", add);
 
 static DELETE: Command = Command::new("delete <role name>", "Deletes a role", delete);
 
@@ -33,50 +31,38 @@ static GRANT_PERMISSION: Command = Command {
     usage: "grant-permission [options] <role name> <permission type> <key> [endkey]",
     short: "Grants a key to a role",
     flags: &[
-        Flag::new("prefix", Kind::Bool(false), "grant a prefix permission"),
-        Flag::new(
+        switch("prefix", "grant a prefix permission"),
+        switch(
             "from-key",
-            Kind::Bool(false),
             "grant a permission of keys that are greater than or equal to the given key using byte compare",
         ),
     ],
-    action: Action::Run(grant_permission),
-    ..Command::EMPTY
+    ..Command::running(grant_permission)
 };
 
 static REVOKE_PERMISSION: Command = Command {
     usage: "revoke-permission <role name> <key> [endkey]",
     short: "Revokes a key from a role",
     flags: &[
-        Flag::new("prefix", Kind::Bool(false), "revoke a prefix permission"),
-        Flag::new(
+        switch("prefix", "revoke a prefix permission"),
+        switch(
             "from-key",
-            Kind::Bool(false),
             "revoke a permission of keys that are greater than or equal to the given key using byte compare",
         ),
     ],
-    action: Action::Run(revoke_permission),
-    ..Command::EMPTY
+    ..Command::running(revoke_permission)
 };
 
-fn run_add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let name = single_name(&invocation, "role add command requires role name as its argument")?;
+fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let [name] = names(&invocation, "role add command requires role name as its argument")?;
     let session = Session::open(&mut invocation)?;
-    let header = add(&session, auth_deadline(&session), &name)?;
-    print_changed(&session, format!("Role {name} created"), header)
-}
-
-pub(super) fn add(
-    session: &Session,
-    deadline: Deadline,
-    name: &str,
-) -> Result<Option<pb::ResponseHeader>, Exit> {
-    let request = pb::AuthRoleAddRequest { name: name.to_owned() };
-    Ok(session.run(session.client.unary(Retry::No, deadline, AuthClient::role_add, &request))?.header)
+    let request = pb::AuthRoleAddRequest { name: name.clone() };
+    let response = call_auth(&session, Retry::No, request, AuthClient::role_add)?;
+    print_changed(&session, format!("Role {name} created"), response.header)
 }
 
 fn delete(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let role = single_name(&invocation, "role delete command requires role name as its argument")?;
+    let [role] = names(&invocation, "role delete command requires role name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthRoleDeleteRequest { role: role.clone() };
     let response = call_auth(&session, Retry::No, request, AuthClient::role_delete)?;
@@ -84,7 +70,7 @@ fn delete(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn get(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let role = single_name(&invocation, "role get command requires role name as its argument")?;
+    let [role] = names(&invocation, "role get command requires role name as its argument")?;
     let session = Session::open(&mut invocation)?;
     show(&session, role)
 }

@@ -13,21 +13,21 @@ use base::text::{Progress, byte_size};
 use rustix::process::Signal;
 use server_base::admin_api::gravenpb::LimitExpiriesRequest;
 use server_base::admin_api::gravenpb::limits_client::LimitsClient;
+use server_base::grpc::NOT_SUPPORTED_FOR_LEARNER;
 use server_base::output::{Content, Destination, Output};
 use sha2::{Digest as _, Sha256};
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use super::mutex::StopSignals;
-use crate::cli::{Action, Code, Command, Exit, Group, Invocation, Mode, os_error, write_err, write_out};
-use crate::ctl::client::{CallError, Client, Deadline};
+use crate::cli::{Code, Command, Exit, Invocation, Mode, os_error, write_err, write_out};
+use crate::ctl::client::{CallError, Client, Deadline, before};
 use crate::ctl::renewal::Renewal;
 use crate::ctl::session::Session;
 
 pub(super) static SNAPSHOT: Command = Command {
     usage: "snapshot <subcommand>",
     short: "Manages etcd node snapshots",
-    group: Some(Group::ClusterMaintenance),
     examples: EXAMPLES,
     subcommands: &[&SAVE],
     ..Command::EMPTY
@@ -37,8 +37,7 @@ static SAVE: Command = Command {
     usage: "save <filename>",
     short: "Stores an etcd node backend snapshot to a given file",
     examples: EXAMPLES,
-    action: Action::Run(save),
-    ..Command::EMPTY
+    ..Command::running(save)
 };
 
 /// As in etcdctl, the lines between the examples contain two spaces.
@@ -70,10 +69,8 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 const BAR_WIDTH: u64 = 30;
 
 fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let [path] = invocation.args.as_slice() else {
-        return Err(Exit::bad_args("snapshot save expects one argument <filename>"));
-    };
-    let path = PathBuf::from(OsString::from_vec(path.clone()));
+    let [path] = invocation.arguments("snapshot save expects one argument <filename>")?;
+    let path = PathBuf::from(OsString::from_vec(path));
     if invocation.mode() == Mode::Native && path.is_dir() {
         return Err(Exit::bad_args(format!("{} is a directory: name a file in it", path.display())));
     }
@@ -86,7 +83,8 @@ fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             endpoints.join(" ")
         )));
     }
-    let login_deadline = session.deadline().max(Instant::now().checked_add(session.dial_timeout));
+    let login_deadline =
+        session.deadline().max(Instant::now().checked_add(session.client.settings.dial_timeout));
     session
         .run(session.client.authenticate(login_deadline))
         .map_err(|exit| Exit { code: Code::Interrupted, ..exit })?;
@@ -101,12 +99,7 @@ fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
                 saved = receive(&session, &path, &destination, limit) => saved,
             }
         };
-        match limit {
-            None => work.await,
-            Some(limit) => tokio::time::timeout_at(limit.into(), work)
-                .await
-                .unwrap_or_else(|_| Err("context deadline exceeded".to_owned())),
-        }
+        before(limit, work).await.unwrap_or_else(|| Err(CallError::TimedOut.to_string()))
     });
     let Saved { version, doubt } = saved.map_err(|why| interrupted(&why))?;
     let mut text = format!("Snapshot saved at {}\n", path.display());
@@ -116,7 +109,7 @@ fn save(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     if destination.is_stream() {
         write_err(&text)
     } else {
-        write_out(text.as_bytes())
+        write_out(text)
     }
     doubt.map_or(Ok(()), |why| {
         let member = &endpoints[0];
@@ -169,7 +162,8 @@ async fn open(session: &Session, limit: Deadline) -> Result<(Opened, Option<Stri
     let (client, mut renewal) = (&session.client, Renewal::default());
     let is_native = session.style.mode == Mode::Native;
     // etcdctl waits forever.
-    let timeout = if is_native { CONNECT_TIMEOUT.max(session.dial_timeout) } else { Duration::MAX };
+    let timeout =
+        if is_native { CONNECT_TIMEOUT.max(session.client.settings.dial_timeout) } else { Duration::MAX };
     loop {
         let connected = tokio::time::timeout(timeout, client.connected()).await;
         let (_, channel) = connected.map_err(|_| format!("no connection within {timeout:?}"))?;
@@ -208,11 +202,9 @@ async fn read_linearizably(client: &Client, channel: &Channel) -> Result<(), Sta
     let range = pb::RangeRequest { key: "\0".into(), count_only: true, ..pb::RangeRequest::default() };
     match client.send(channel, KvClient::range, range).await {
         // A learner of Graven serves this linearizable call. One of etcd serves none.
-        Err(status) if status.message() == "etcdserver: rpc not supported for learner" => {
-            match client
-                .send(channel, LimitsClient::expiries, LimitExpiriesRequest { linearizable: true })
-                .await
-            {
+        Err(status) if status.message() == NOT_SUPPORTED_FOR_LEARNER.message => {
+            let request = LimitExpiriesRequest { linearizable: true };
+            match client.send(channel, LimitsClient::expiries, request).await {
                 Err(other) if other.code() == tonic::Code::Unimplemented => Err(status),
                 read => read.map(drop),
             }
@@ -286,17 +278,10 @@ impl SnapshotFile {
     fn create(path: &Path, destination: &Destination, limit: Deadline) -> Result<SnapshotFile, String> {
         let written = destination.part().unwrap_or_else(|| path.to_owned());
         let is_late = move || limit.is_some_and(|limit| Instant::now() >= limit);
-        Ok(SnapshotFile {
-            path: path.to_owned(),
-            output: destination
-                .open(Content::UserData, is_late)
-                .map_err(|error| cannot_open(&written, &error))?,
-            written,
-            hash: Sha256::new(),
-            total: None,
-            received: 0,
-            trailer: Vec::new(),
-        })
+        let output =
+            destination.open(Content::UserData, is_late).map_err(|error| cannot_open(&written, &error))?;
+        let (hash, total, received, trailer) = Default::default();
+        Ok(SnapshotFile { path: path.to_owned(), written, output, hash, total, received, trailer })
     }
 
     fn total(&self) -> u64 {

@@ -21,8 +21,7 @@ use super::input::{self, Lines, split_words};
 use super::{del, get, put};
 use crate::cli::help::usage;
 use crate::cli::{
-    Action, Code, Command, Exit, Flag, FlagError, Group, Invocation, Kind, Mode, Path, Program, write_err,
-    write_out,
+    Code, Command, Exit, Flag, FlagError, Invocation, Kind, Mode, Path, Program, write_err, write_out,
 };
 use crate::ctl::client::Retry;
 use crate::ctl::print::Output;
@@ -55,15 +54,13 @@ put key2 \"some extra key\"
 ---
 
 Refer to https://github.com/etcd-io/etcd/blob/main/etcdctl/README.md#txn-options.",
-    group: Some(Group::KeyValue),
     flags: &[Flag::with_short(
         "interactive",
         'i',
         Kind::Bool(false),
         "Input transaction in interactive mode",
     )],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 /// The commands allowed in a request line.
@@ -76,7 +73,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let prompt = |text: &str| {
         if interactive {
-            write_out(text.as_bytes());
+            write_out(text);
         }
     };
     if !interactive {

@@ -4,18 +4,17 @@ use api::authpb::UserAddOptions;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
 
-use super::super::password;
-use super::auth::{auth_deadline, call_auth, name};
+use super::auth::{call_auth, names, print_changed};
 use super::role;
-use crate::cli::{Action, Command, Exit, Flag, Group, Invocation, Kind, Mode, write_out};
-use crate::ctl::client::{Deadline, Retry};
-use crate::ctl::print::{Access, Format, Output};
+use crate::cli::{Command, Exit, Flag, Format, Invocation, Kind, Mode, switch, text_flag, write_out};
+use crate::ctl::client::Retry;
+use crate::ctl::password;
+use crate::ctl::print::{Access, Output};
 use crate::ctl::session::Session;
 
 pub(super) static USER: Command = overview!(
     "user",
     "User related commands",
-    Group::Authentication,
     &[&ADD, &DELETE, &GET, &LIST, &PASSWD, &GRANT_ROLE, &REVOKE_ROLE]
 );
 
@@ -28,11 +27,10 @@ static ADD: Command = Command {
             Kind::Bool(true),
             "Read password from stdin instead of interactive terminal",
         ),
-        Flag::new("new-user-password", Kind::Text(""), "Supply password from the command line flag"),
-        Flag::new("no-password", Kind::Bool(false), "Create a user without password (CN based auth only)"),
+        text_flag("new-user-password", "Supply password from the command line flag"),
+        switch("no-password", "Create a user without password (CN based auth only)"),
     ],
-    action: Action::Run(add),
-    ..Command::EMPTY
+    ..Command::running(add)
 };
 
 static DELETE: Command = Command::new("delete <user name>", "Deletes a user", delete);
@@ -40,9 +38,8 @@ static DELETE: Command = Command::new("delete <user name>", "Deletes a user", de
 static GET: Command = Command {
     usage: "get <user name> [options]",
     short: "Gets detailed information of a user",
-    flags: &[Flag::new("detail", Kind::Bool(false), "Show permissions of roles granted to the user")],
-    action: Action::Run(get),
-    ..Command::EMPTY
+    flags: &[switch("detail", "Show permissions of roles granted to the user")],
+    ..Command::running(get)
 };
 
 static LIST: Command = Command::new("list", "Lists all users", list);
@@ -55,8 +52,7 @@ static PASSWD: Command = Command {
         Kind::Bool(true),
         "If true, read password from stdin instead of interactive terminal",
     )],
-    action: Action::Run(passwd),
-    ..Command::EMPTY
+    ..Command::running(passwd)
 };
 
 static GRANT_ROLE: Command =
@@ -66,7 +62,7 @@ static REVOKE_ROLE: Command =
     Command::new("revoke-role <user name> <role name>", "Revokes a role from a user", revoke);
 
 fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let user = single_name(&invocation, "user add command requires user name as its argument")?;
+    let [user] = names(&invocation, "user add command requires user name as its argument")?;
     let (mode, flags) = (invocation.mode(), &invocation.flags);
     let no_password = flags.bool("no-password");
     let (user, password) = match (flags.text("new-user-password"), user.split_once(':')) {
@@ -91,7 +87,7 @@ fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn delete(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let name = single_name(&invocation, "user delete command requires user name as its argument")?;
+    let [name] = names(&invocation, "user delete command requires user name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserDeleteRequest { name: name.clone() };
     let response = call_auth(&session, Retry::No, request, AuthClient::user_delete)?;
@@ -99,7 +95,7 @@ fn delete(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn get(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let name = single_name(&invocation, "user get command requires user name as its argument")?;
+    let [name] = names(&invocation, "user get command requires user name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserGetRequest { name: name.clone() };
     let response = call_auth(&session, Retry::Yes, request, AuthClient::user_get)?;
@@ -109,7 +105,7 @@ fn get(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     // etcdctl also mixes these text lines into JSON and other machine-readable output.
     let is_text = session.style.format == Format::Simple || session.style.mode == Mode::Etcd;
     if is_text {
-        write_out(format!("User: {name}\n").as_bytes());
+        write_out(format!("User: {name}\n"));
     }
     for role in response.roles {
         if is_text {
@@ -129,7 +125,7 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn passwd(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let name = single_name(&invocation, "user passwd command requires user name as its argument")?;
+    let [name] = names(&invocation, "user passwd command requires user name as its argument")?;
     let password = new_password(&invocation, &name)?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
@@ -139,25 +135,16 @@ fn passwd(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 fn grant(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let [user, role] =
-        two_names(&invocation, "user grant command requires user name and role name as its argument")?;
+        names(&invocation, "user grant command requires user name and role name as its argument")?;
     let session = Session::open(&mut invocation)?;
-    let header = grant_role(&session, auth_deadline(&session), &user, &role)?;
-    print_changed(&session, format!("Role {role} is granted to user {user}"), header)
-}
-
-pub(super) fn grant_role(
-    session: &Session,
-    deadline: Deadline,
-    user: &str,
-    role: &str,
-) -> Result<Option<pb::ResponseHeader>, Exit> {
-    let request = pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
-    Ok(session.run(session.client.unary(Retry::No, deadline, AuthClient::user_grant_role, &request))?.header)
+    let request = pb::AuthUserGrantRoleRequest { user: user.clone(), role: role.clone() };
+    let response = call_auth(&session, Retry::No, request, AuthClient::user_grant_role)?;
+    print_changed(&session, format!("Role {role} is granted to user {user}"), response.header)
 }
 
 fn revoke(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let [name, role] =
-        two_names(&invocation, "user revoke-role requires user name and role name as its argument")?;
+        names(&invocation, "user revoke-role requires user name and role name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
     let response = call_auth(&session, Retry::No, request, AuthClient::user_revoke_role)?;
@@ -179,27 +166,4 @@ fn new_password(invocation: &Invocation<'_>, user: &str) -> Result<String, Exit>
         return Err(Exit::bad_args("given passwords are different"));
     }
     Ok(first)
-}
-
-pub(super) fn print_changed(
-    session: &Session,
-    message: String,
-    header: Option<pb::ResponseHeader>,
-) -> Result<(), Exit> {
-    session.print(&Output::Access(Access::Changed { message: message.into_bytes(), header }))
-}
-
-/// Requires exactly one argument, a user or role name.
-pub(super) fn single_name(invocation: &Invocation<'_>, usage_error: &str) -> Result<String, Exit> {
-    match invocation.args.as_slice() {
-        [one] => name(one, invocation.mode()),
-        _ => Err(Exit::bad_args(usage_error)),
-    }
-}
-
-fn two_names(invocation: &Invocation<'_>, usage_error: &str) -> Result<[String; 2], Exit> {
-    match invocation.args.as_slice() {
-        [user, role] => Ok([name(user, invocation.mode())?, name(role, invocation.mode())?]),
-        _ => Err(Exit::bad_args(usage_error)),
-    }
 }

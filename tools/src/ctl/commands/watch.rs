@@ -4,7 +4,6 @@ use std::os::unix::ffi::OsStringExt;
 
 use api::etcdserverpb as pb;
 use api::mvccpb::Event;
-use api::mvccpb::event::EventType;
 use base::text::quote;
 use tokio::sync::mpsc;
 
@@ -12,29 +11,23 @@ use super::child;
 use super::input::{self, Lines, split_words};
 use super::watch_stream::{WatchStream, WatchUpdate};
 use crate::cli::{
-    Action, Code, Command, Exit, Flag, FlagError, Flags, Group, Invocation, Kind, Mode, write_err, write_out,
+    Code, Command, Exit, Flag, FlagError, Flags, Invocation, Kind, Mode, switch, write_err, write_line,
 };
-use crate::ctl::print::{Output, Style, WatchReport};
+use crate::ctl::print::Output;
 use crate::ctl::range::{Extent, bounds};
 use crate::ctl::session::Session;
 
 pub(super) static WATCH: Command = Command {
     usage: "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
     short: "Watches events stream on keys or prefixes",
-    group: Some(Group::KeyValue),
     flags: &[
         Flag::with_short("interactive", 'i', Kind::Bool(false), "Interactive mode"),
-        Flag::new("prefix", Kind::Bool(false), "Watch on a prefix if prefix is set"),
+        switch("prefix", "Watch on a prefix if prefix is set"),
         Flag::new("rev", Kind::Int(0), "Revision to start watching"),
-        Flag::new("prev-kv", Kind::Bool(false), "get the previous key-value pair before the event happens"),
-        Flag::new(
-            "progress-notify",
-            Kind::Bool(false),
-            "get periodic watch progress notification from server",
-        ),
+        switch("prev-kv", "get the previous key-value pair before the event happens"),
+        switch("progress-notify", "get periodic watch progress notification from server"),
     ],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -64,9 +57,9 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mut stream = WatchStream::new(&session.client).needing_leader();
     stream.watch(request);
     loop {
-        for report in session.run(stream.next()) {
-            show(session.style, &report, &words.command)?;
-            if report.end.is_some() {
+        for update in session.run(stream.next()) {
+            show(&session, &update, &words.command)?;
+            if update.end.is_some() {
                 return Err(Exit::new(Code::Interrupted, "watch is canceled by the server"));
             }
         }
@@ -81,11 +74,7 @@ async fn interactive(session: &Session, environment: &EnvironmentKeys, mode: Mod
     loop {
         tokio::select! {
             biased;
-            reports = stream.next() => {
-                for report in reports {
-                    show(session.style, &report, &commands[report.watcher])?;
-                }
-            }
+            updates = stream.next() => show_all(session, &updates, &commands)?,
             line = lines.recv() => {
                 let line = line.unwrap_or_else(|| Err("EOF".to_owned())).map_err(|why| {
                     Exit::new(Code::InvalidInput, format!("error reading watch request line: {why}"))
@@ -95,9 +84,7 @@ async fn interactive(session: &Session, environment: &EnvironmentKeys, mode: Mod
                         let id = stream.watch(request);
                         commands.push(command);
                         while !stream.is_acknowledged(id) {
-                            for report in stream.next().await {
-                                show(session.style, &report, &commands[report.watcher])?;
-                            }
+                            show_all(session, &stream.next().await, &commands)?;
                         }
                     }
                     InputCommand::Progress => stream.request_progress(),
@@ -189,17 +176,21 @@ fn create_request(
     })
 }
 
-fn show(style: Style, report: &WatchUpdate, command: &[Vec<u8>]) -> Result<(), Exit> {
-    if let Some(why) = &report.end {
+/// `commands` has an entry for each watcher.
+fn show_all(session: &Session, updates: &[WatchUpdate], commands: &[Vec<Vec<u8>>]) -> Result<(), Exit> {
+    updates.iter().try_for_each(|update| show(session, update, &commands[update.watcher]))
+}
+
+fn show(session: &Session, update: &WatchUpdate, command: &[Vec<u8>]) -> Result<(), Exit> {
+    if let Some(why) = &update.end {
         write_err(&format!("watch was canceled ({why})\n"));
     }
-    let report = &report.report;
-    let revision = report.header.unwrap_or_default().revision;
-    let events = report.events.as_deref().unwrap_or_default();
-    if events.is_empty() && !report.canceled && report.compact_revision == 0 && revision != 0 {
-        write_out(format!("progress notify: {revision}\n").as_bytes());
+    let response = &update.response;
+    let (revision, events) = (response.header.unwrap_or_default().revision, &response.events);
+    if events.is_empty() && !response.canceled && response.compact_revision == 0 && revision != 0 {
+        write_line(format!("progress notify: {revision}"));
     }
-    style.print(&Output::Watch(WatchReport::clone(report)))?;
+    session.print(&Output::Watch(response.clone()))?;
     if !command.is_empty() {
         events.iter().try_for_each(|event| execute(command, event, revision))?;
     }
@@ -209,13 +200,9 @@ fn show(style: Style, report: &WatchUpdate, command: &[Vec<u8>]) -> Result<(), E
 /// Runs the user's command for one event and waits for it.
 fn execute(command: &[Vec<u8>], event: &Event, revision: i64) -> Result<(), Exit> {
     let kv = event.kv.clone().unwrap_or_default();
-    let kind = match event.r#type() {
-        EventType::Put => "\"PUT\"",
-        EventType::Delete => "\"DELETE\"",
-    };
     let status = child::command(command)
         .env("ETCD_WATCH_REVISION", revision.to_string())
-        .env("ETCD_WATCH_EVENT_TYPE", kind)
+        .env("ETCD_WATCH_EVENT_TYPE", quote(event.r#type().as_str_name().as_bytes()))
         .env("ETCD_WATCH_KEY", quote(&kv.key))
         .env("ETCD_WATCH_VALUE", quote(&kv.value))
         .stdin(std::process::Stdio::null())
@@ -266,21 +253,15 @@ fn from_command_line(
         Some(at) => &typed[at + 1..],
         None => typed,
     };
-    let separator = typed.iter().position(|word| word == b"--");
-    if separator.is_some_and(|at| at == typed.len() - 1) {
-        return Err(Exit::bad_args(NO_COMMAND));
-    }
-    if separator.is_none() && typed.is_empty() && environment.key.is_empty() {
+    let command = after_separator(typed)?;
+    if typed.is_empty() && environment.key.is_empty() {
         return Err(Exit::bad_args(BAD_NUMBER));
     }
-    if !environment.key.is_empty() {
-        // Any argument that is not part of the command is a key, which conflicts with the environment.
-        let command_words = separator.map_or(0, |at| typed.len() - at - 1);
-        if args.len() > command_words {
-            return Err(Exit::bad_args(CONFLICT));
-        }
+    // Any argument that is not part of the command is a key, which conflicts with the environment.
+    if !environment.key.is_empty() && args.len() > command.len() {
+        return Err(Exit::bad_args(CONFLICT));
     }
-    Ok(split_off_command(environment.prepend_to(args.to_vec()), separator.map(|at| &typed[at + 1..])))
+    Ok(split_off_command(environment.prepend_to(args.to_vec()), command))
 }
 
 /// Parses an interactive line whose first word is `watch`, and sets `flags`.
@@ -290,31 +271,32 @@ fn from_interactive_line(
     flags: &mut Flags,
 ) -> Result<WatchArgs, Exit> {
     let words = &words[1..];
-    let separator = words.iter().position(|word| word == b"--");
-    if separator.is_some_and(|at| at == words.len() - 1) {
-        return Err(Exit::bad_args(NO_COMMAND));
-    }
+    let command = after_separator(words)?;
     let args = flags.parse(words).map_err(|error| match error {
         FlagError::Help => Exit::bad_args("pflag: help requested"),
         FlagError::Bad(why) => Exit::bad_args(why),
     })?;
-    if separator.is_none() {
+    if command.is_empty() {
         match (args.is_empty(), environment.key.is_empty()) {
             (true, true) => return Err(Exit::bad_args(BAD_NUMBER)),
             (false, false) => return Err(Exit::bad_args(CONFLICT)),
             _ => {}
         }
     }
-    Ok(split_off_command(environment.prepend_to(args), separator.map(|at| &words[at + 1..])))
+    Ok(split_off_command(environment.prepend_to(args), command))
+}
+
+/// The words after `--`. Empty if there is none.
+fn after_separator(words: &[Vec<u8>]) -> Result<&[Vec<u8>], Exit> {
+    let Some(at) = words.iter().position(|word| word == b"--") else { return Ok(&[]) };
+    Some(&words[at + 1..]).filter(|command| !command.is_empty()).ok_or_else(|| Exit::bad_args(NO_COMMAND))
 }
 
 /// The keys end at the last word that equals the first word of the command.
-fn split_off_command(mut keys: Vec<Vec<u8>>, command: Option<&[Vec<u8>]>) -> WatchArgs {
-    let Some(command) = command else {
-        return WatchArgs { keys, command: Vec::new() };
-    };
-    let end = keys.iter().rposition(|word| *word == command[0]).unwrap_or(0);
-    keys.truncate(end);
+fn split_off_command(mut keys: Vec<Vec<u8>>, command: &[Vec<u8>]) -> WatchArgs {
+    if let Some(first) = command.first() {
+        keys.truncate(keys.iter().rposition(|word| word == first).unwrap_or(0));
+    }
     WatchArgs { keys, command: command.to_vec() }
 }
 

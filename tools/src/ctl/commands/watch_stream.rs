@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::watch_client::WatchClient;
 use api::etcdserverpb::watch_request::RequestUnion;
+use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status, Streaming};
 
-use crate::ctl::client::{CallError, Client};
-use crate::ctl::print::WatchReport;
+use crate::ctl::client::{CallError, Client, next_message};
 use crate::ctl::renewal::Renewal;
 
 /// The server uses this watch id both for a failed creation and for a response to all watchers.
@@ -48,8 +48,9 @@ pub(super) struct WatchStream<'c> {
 
 pub(super) struct WatchUpdate {
     pub(super) watcher: WatcherId,
-    pub(super) report: WatchReport,
-    /// Why the watcher has ended. If set, `report.canceled` is true.
+    /// Only the parts that etcd's client passes on.
+    pub(super) response: pb::WatchResponse,
+    /// Why the watcher has ended. If set, `response.canceled` is true.
     pub(super) end: Option<String>,
 }
 
@@ -66,6 +67,13 @@ impl<'c> WatchStream<'c> {
         }
     }
 
+    /// A stream with one watcher.
+    pub(super) fn of_range(client: &'c Client, key: Bytes, range_end: Bytes, start_revision: i64) -> Self {
+        let mut stream = WatchStream::new(client);
+        stream.watch(pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() });
+        stream
+    }
+
     pub(super) fn needing_leader(self) -> WatchStream<'c> {
         WatchStream { needs_leader: true, ..self }
     }
@@ -73,7 +81,10 @@ impl<'c> WatchStream<'c> {
     pub(super) fn watch(&mut self, request: pb::WatchCreateRequest) -> WatcherId {
         let id = self.watchers.len();
         self.watchers.push(Watcher { request, watch_id: None, finished: false });
-        self.create(id);
+        if self.connection.is_some() {
+            self.pending.push_back(id);
+            self.send(RequestUnion::CreateRequest(self.watchers[id].request.clone()));
+        }
         id
     }
 
@@ -86,13 +97,6 @@ impl<'c> WatchStream<'c> {
     fn send(&mut self, request: RequestUnion) {
         if let Some(connection) = &self.connection {
             let _ = connection.requests.send(pb::WatchRequest { request_union: Some(request) });
-        }
-    }
-
-    fn create(&mut self, id: WatcherId) {
-        if self.connection.is_some() {
-            self.pending.push_back(id);
-            self.send(RequestUnion::CreateRequest(self.watchers[id].request.clone()));
         }
     }
 
@@ -125,11 +129,7 @@ impl<'c> WatchStream<'c> {
                     Ok(()) => continue,
                     Err(status) => Err(status),
                 },
-                Some(connection) => match connection.responses.message().await {
-                    Ok(Some(response)) => Ok(response),
-                    Ok(None) => Err(Status::unavailable("transport is closing")),
-                    Err(status) => Err(status),
-                },
+                Some(connection) => next_message(&mut connection.responses).await,
             };
             match result {
                 Ok(response) if self.renewal.may_cure(self.client, &response.cancel_reason) => self.renew(),
@@ -145,7 +145,7 @@ impl<'c> WatchStream<'c> {
                     let has_no_leader = self.needs_leader
                         && failure.has_message("etcdserver: no leader")
                         && other_endpoints.next().is_none();
-                    if has_no_leader || !failure.is_unavailable() && !is_internal {
+                    if has_no_leader || !failure.has_code(Code::Unavailable) && !is_internal {
                         return self.end_all(&failure.to_string());
                     }
                 }
@@ -191,8 +191,8 @@ impl<'c> WatchStream<'c> {
     /// Ends a watcher for which the server gave only a reason.
     fn end(&mut self, watcher: WatcherId, why: String) -> WatchUpdate {
         self.watchers[watcher].finished = true;
-        let report = WatchReport { canceled: true, ..WatchReport::default() };
-        WatchUpdate { watcher, report, end: Some(why) }
+        let response = pb::WatchResponse { canceled: true, ..Default::default() };
+        WatchUpdate { watcher, response, end: Some(why) }
     }
 
     fn dispatch(&mut self, response: pb::WatchResponse) -> Vec<WatchUpdate> {
@@ -239,13 +239,14 @@ impl<'c> WatchStream<'c> {
             (_, "") => "etcdserver: mvcc: required revision is a future revision".to_owned(),
             (_, reason) => CallError::from(Status::failed_precondition(reason)).to_string(),
         });
-        let report = WatchReport {
+        let response = pb::WatchResponse {
             header: Some(header),
-            events: (!response.events.is_empty()).then(|| response.events.clone()),
+            events: response.events.clone(),
             compact_revision,
             canceled: response.canceled,
             cancel_reason: response.cancel_reason.clone(),
+            ..Default::default()
         };
-        WatchUpdate { watcher: id, report, end }
+        WatchUpdate { watcher: id, response, end }
     }
 }

@@ -6,11 +6,13 @@ use features::diagnosis::{Scrape, WitnessState, is_witness_ok, witness_copies};
 use serde_json::{Value, json};
 use server_base::admin_api::gravenpb::witness_client::WitnessClient;
 use server_base::admin_api::gravenpb::{self as pb};
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
 
-use super::{doctor, du, endpoint};
+use super::{doctor, endpoint};
 use crate::cli::table::align;
-use crate::cli::{Action, Code, Command, Exit, Group, Invocation, note, printable, write_out};
-use crate::ctl::client::{CallError, Deadline, Retry};
+use crate::cli::{Code, Command, Exit, Invocation, note, printable, write_line};
+use crate::ctl::client::{CallError, Retry, before};
 use crate::ctl::session::Session;
 
 /// The default for `add` and `remove`, which wait for many requests to the witness's store.
@@ -19,7 +21,6 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) static WITNESS: Command = Command {
     usage: "witness",
     short: "Lets either of two members continue when the other fails",
-    group: Some(Group::ClusterMaintenance),
     subcommands: &[&ADD, &STATUS, &REMOVE],
     ..Command::EMPTY
 };
@@ -33,8 +34,7 @@ Each member needs its own credentials for that store, in its --witness flags. Bo
 conditional writes. The writes that a member makes while the other is down have one copy.
 ",
     examples: "  {ctl} witness add https://hub:2379/sites/shop-17\n  {ctl} witness add s3://bucket/shop-17",
-    action: Action::Run(add),
-    ..Command::EMPTY
+    ..Command::running(add)
 };
 
 static STATUS: Command = Command::without_arguments(
@@ -49,38 +49,42 @@ static REMOVE: Command = Command::without_arguments(
     remove,
 );
 
-fn change_deadline(session: &Session, invocation: &Invocation<'_>) -> Deadline {
-    if invocation.flags.is_changed("command-timeout") {
-        return session.deadline();
+/// Also returns whether the output is JSON.
+fn change<M: Clone, T>(
+    invocation: &mut Invocation<'_>,
+    method: impl AsyncFn(&mut WitnessClient<Channel>, Request<M>) -> Result<Response<T>, Status>,
+    request: &M,
+) -> Result<(bool, T), Exit> {
+    let session = Session::open(invocation)?;
+    let is_json = session.style.format.is_json()?;
+    let has_timeout = invocation.flags.is_changed("command-timeout");
+    let deadline = if has_timeout { session.deadline() } else { Some(Instant::now() + CHANGE_TIMEOUT) };
+    match session.run(session.client.unary(Retry::No, deadline, method, request)) {
+        Err(late @ CallError::TimedOut) => {
+            Err(Exit::error(format!("{late}. The change may still happen: see `gravenctl witness status`")))
+        }
+        response => Ok((is_json, response.map_err(explain)?)),
     }
-    Some(Instant::now() + CHANGE_TIMEOUT)
 }
 
 fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let [url] = &invocation.args[..] else { return Err(Exit::bad_args("witness add needs one URL")) };
-    let url = String::from_utf8(url.clone()).map_err(|_| Exit::bad_args("the URL is not UTF-8"))?;
-    let session = Session::open(&mut invocation)?;
-    let (is_json, deadline) = (du::is_json(&session)?, change_deadline(&session, &invocation));
-    let request = pb::AddWitnessRequest { url };
-    let call = session.client.unary(Retry::No, deadline, WitnessClient::add, &request);
-    let url = printable(session.run(call).map_err(explain_change)?.url);
-    print(if is_json {
-        json!({ "added": true, "url": url }).to_string()
-    } else {
-        format!("Witness added: {url}")
-    });
+    let [url] = invocation.arguments("witness add needs one URL")?;
+    let url = String::from_utf8(url).map_err(|_| Exit::bad_args("the URL is not UTF-8"))?;
+    let (is_json, response) = change(&mut invocation, WitnessClient::add, &pb::AddWitnessRequest { url })?;
+    let url = printable(response.url);
+    match is_json {
+        true => write_line(json!({ "added": true, "url": url })),
+        false => write_line(format!("Witness added: {url}")),
+    }
     Ok(())
 }
 
 fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let session = Session::open(&mut invocation)?;
-    let (is_json, deadline) = (du::is_json(&session)?, change_deadline(&session, &invocation));
-    let call = session.client.unary(Retry::No, deadline, WitnessClient::remove, &pb::RemoveWitnessRequest {});
-    let response = session.run(call).map_err(explain_change)?;
+    let (is_json, response) = change(&mut invocation, WitnessClient::remove, &pb::RemoveWitnessRequest {})?;
     if response.url.is_empty() {
         return Err(Exit::error("the cluster has no witness"));
     }
-    write_out(if is_json { b"{\"removed\":true}\n" } else { b"Witness removed\n" });
+    write_line(if is_json { "{\"removed\":true}" } else { "Witness removed" });
     if !response.not_retired.is_empty() {
         let (url, error) = (printable(&response.url), printable(&response.not_retired));
         note(&format!("the record was not retired ({error}). Delete {url} before you use that URL again"));
@@ -95,14 +99,14 @@ fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::unauthenticated(&mut invocation)?;
-    let is_json = du::is_json(&session)?;
+    let is_json = session.style.format.is_json()?;
     let request = pb::WitnessStatusRequest { local: false };
     let response = match session.run(session.client.log_in(session.deadline())) {
         Ok(()) => session.unary(Retry::Yes, WitnessClient::status, &request).map_err(explain)?,
         Err(failure) => status_without_login(&session, failure)?,
     };
     let time = can_fail_over(&response.members).then(|| request_failover_ms(&session)).flatten();
-    print(if is_json { status_json(&response, time).to_string() } else { status_text(&response, time) });
+    write_line(if is_json { status_json(&response, time).to_string() } else { status_text(&response, time) });
     Ok(())
 }
 
@@ -120,10 +124,9 @@ fn request_failover_ms(session: &Session) -> Option<u64> {
 fn status_without_login(session: &Session, failure: CallError) -> Result<pb::WitnessStatusResponse, Exit> {
     let mut members = Vec::new();
     for endpoint in session.client.endpoints() {
-        let client = session.client.to_endpoint(endpoint)?;
-        let deadline = session.deadline().unwrap_or_else(Instant::now);
+        let client = session.client.to_endpoint(endpoint);
         let get = doctor::probe::http_get(&client, "/metrics");
-        if let Ok(Ok(page)) = session.run(async { tokio::time::timeout_at(deadline.into(), get).await })
+        if let Some(Ok(page)) = session.run(before(session.deadline(), get))
             && let Some(view) = Scrape::parse(&page.text).witness_view()
         {
             members.push(pb::WitnessView { name: endpoint.clone(), ..view });
@@ -142,13 +145,12 @@ fn status_without_login(session: &Session, failure: CallError) -> Result<pb::Wit
 
 /// For `endpoint status`. These are not in the response's `errors`, which other tools take for ill health. Prints
 /// nothing if the call fails, as it does on etcd.
-pub(super) fn note_problems(session: &Session, address: &str) -> Result<(), Exit> {
+pub(super) fn note_problems(session: &Session, address: &str) {
     let request = pb::WitnessStatusRequest { local: true };
-    let outcome = endpoint::call_endpoint(session, address, WitnessClient::status, &request)?;
+    let outcome = endpoint::call_endpoint(session, address, WitnessClient::status, &request);
     for (cause, remedy) in outcome.iter().flat_map(|response| &response.members).flat_map(problems) {
         note(&format!("{address}: {cause}. {remedy}"));
     }
-    Ok(())
 }
 
 /// The escaped causes and remedies.
@@ -233,28 +235,9 @@ fn status_json(response: &pb::WitnessStatusResponse, failover_ms: Option<u64>) -
     json!({ "url": printable(&response.url), "copies": copies, "failover_ms": failover_ms, "members": members })
 }
 
-fn print(text: String) {
-    write_out((text + "\n").as_bytes());
-}
-
 fn explain(failure: CallError) -> Exit {
-    let CallError::Status(status) = &failure else { return Exit::error(printable(failure.to_string())) };
-    match (status.code, status.message.strip_prefix("etcdserver: ")) {
-        (tonic::Code::Unimplemented, _) => {
-            Exit::error("the server supports no witness: it is etcd or a proxy")
-        }
-        (_, Some(reason)) => Exit::error(printable(reason)),
-        _ => Exit::error(printable(failure.to_string())),
-    }
-}
-
-fn explain_change(failure: CallError) -> Exit {
-    match failure {
-        CallError::TimedOut => {
-            Exit::error(format!("{failure}. The change may still happen: see `gravenctl witness status`"))
-        }
-        failure @ CallError::Status(_) => explain(failure),
-    }
+    let text = failure.explain("supports no witness");
+    Exit::error(text.strip_prefix("etcdserver: ").unwrap_or(&text))
 }
 
 #[cfg(test)]

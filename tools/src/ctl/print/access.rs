@@ -117,15 +117,20 @@ fn kind(permission: &Permission) -> String {
         .map_or_else(|_| permission.perm_type.to_string(), |kind| kind.as_str_name().to_owned())
 }
 
-pub(super) fn protobuf(output: &Access) -> Vec<u8> {
-    match output {
-        // All these messages have only a header, with the same field number.
-        Access::Changed { header, .. } => pb::AuthUserAddResponse { header: *header }.encode_to_vec(),
-        Access::Status(response) => response.encode_to_vec(),
-        Access::User { response, .. } => response.encode_to_vec(),
-        Access::Users(response) => response.encode_to_vec(),
-        Access::Roles(response) => response.encode_to_vec(),
-        Access::Role { response, .. } => response.encode_to_vec(),
+impl Access {
+    /// The full name of the response's type, and its encoding.
+    pub(super) fn encode(&self) -> (&'static str, Vec<u8>) {
+        match self {
+            // All these messages have only a header, with the same field number as a list of users.
+            Access::Changed { header, .. } => {
+                Access::Users(pb::AuthUserListResponse { header: *header, users: Vec::new() }).encode()
+            }
+            Access::Status(response) => ("etcdserverpb.AuthStatusResponse", response.encode_to_vec()),
+            Access::User { response, .. } => ("etcdserverpb.AuthUserGetResponse", response.encode_to_vec()),
+            Access::Users(response) => ("etcdserverpb.AuthUserListResponse", response.encode_to_vec()),
+            Access::Role { response, .. } => ("etcdserverpb.AuthRoleGetResponse", response.encode_to_vec()),
+            Access::Roles(response) => ("etcdserverpb.AuthRoleListResponse", response.encode_to_vec()),
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
 use base::text::quote;
 
-use super::{EndpointStatus, Output, Style, WatchReport, access, alarm_name};
+use super::{EndpointStatus, Output, Style, access, alarm_name};
 use crate::cli::Exit;
 
 pub(super) fn render(style: Style, output: &Output) -> Result<Vec<u8>, Exit> {
@@ -17,7 +17,7 @@ pub(super) fn render(style: Style, output: &Output) -> Result<Vec<u8>, Exit> {
         Output::Put(response) => fields.put(response),
         Output::Del(response) => fields.del(response),
         Output::Txn(response) => fields.txn(response),
-        Output::Watch(report) => fields.watch(report),
+        Output::Watch(response) => fields.watch(response),
         Output::Grant(pb::LeaseGrantResponse { header, id, ttl, .. })
         | Output::KeepAlive(pb::LeaseKeepAliveResponse { header, id, ttl }) => {
             fields.header(*header);
@@ -40,7 +40,7 @@ pub(super) fn render(style: Style, output: &Output) -> Result<Vec<u8>, Exit> {
         Output::Health(all) => {
             for health in all {
                 fields.text("Endpoint", health.endpoint.as_bytes());
-                fields.field("Health", health.healthy);
+                fields.field("Health", health.error.is_empty());
                 fields.field("Took", &health.took);
                 fields.field("Error", &health.error);
                 fields.out.push('\n');
@@ -142,9 +142,9 @@ impl Fields {
         }
     }
 
-    fn watch(&mut self, report: &WatchReport) {
-        self.header(report.header);
-        for event in report.events.iter().flatten() {
+    fn watch(&mut self, response: &pb::WatchResponse) {
+        self.header(response.header);
+        for event in &response.events {
             self.field("Type", event.r#type().as_str_name());
             event.prev_kv.iter().for_each(|kv| self.kv("Prev", kv));
             self.kv("", &event.kv.clone().unwrap_or_default());

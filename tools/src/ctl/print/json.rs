@@ -18,7 +18,7 @@ use serde_json::Value;
 use serde_json::ser::Formatter;
 use server_base::protojson;
 
-use super::{Access, ClusterChange, Output, Style, pb};
+use super::{ClusterChange, Output, Style, pb};
 
 /// The test `generated` of `graven-api` writes the file.
 static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
@@ -90,17 +90,14 @@ fn convert(output: &Output, ids: Ids) -> Json<'_> {
         Output::Put(response) => message("etcdserverpb.PutResponse", response),
         Output::Del(response) => del(response),
         Output::Txn(response) => txn(response),
-        Output::Watch(report) => {
-            let events = report.events.iter().flatten().map(|event| message("mvccpb.Event", event));
-            Json::Object(vec![
-                ("Header", message("etcdserverpb.ResponseHeader", &report.header.unwrap_or_default())),
-                ("Events", if report.events.is_some() { Json::List(events.collect()) } else { null() }),
-                ("CompactRevision", plain(report.compact_revision)),
-                ("Canceled", plain(report.canceled)),
-                ("Created", plain(false)),
-                ("CancelReason", plain(&*report.cancel_reason)),
-            ])
-        }
+        Output::Watch(response) => Json::Object(vec![
+            ("Header", message("etcdserverpb.ResponseHeader", &response.header.unwrap_or_default())),
+            ("Events", list_or_null(&response.events, |event| message("mvccpb.Event", event))),
+            ("CompactRevision", plain(response.compact_revision)),
+            ("Canceled", plain(response.canceled)),
+            ("Created", plain(false)),
+            ("CancelReason", plain(&*response.cancel_reason)),
+        ]),
         Output::Grant(pb::LeaseGrantResponse { header, id, ttl, error }) => {
             embedding(header, vec![("ID", ids.lease(*id)), ("TTL", plain(*ttl)), ("Error", plain(&**error))])
         }
@@ -123,24 +120,12 @@ fn convert(output: &Output, ids: Ids) -> Json<'_> {
         Output::Revoke { response, .. } => message("etcdserverpb.LeaseRevokeResponse", response),
         Output::MemberList(response) => message("etcdserverpb.MemberListResponse", response),
         Output::Alarms(response) => message("etcdserverpb.AlarmResponse", response),
-        Output::Cluster { change, .. } => match change {
-            ClusterChange::Added(response) => message("etcdserverpb.MemberAddResponse", response),
-            ClusterChange::Members(response) => message("etcdserverpb.MemberListResponse", response),
-            ClusterChange::LeaderMoved(response) => message("etcdserverpb.MoveLeaderResponse", response),
-            ClusterChange::Downgrade(response) => message("etcdserverpb.DowngradeResponse", response),
-        },
-        Output::Access(access) => match access {
-            Access::Changed { header, .. } => with_header(header, Vec::new()),
-            Access::Status(response) => message("etcdserverpb.AuthStatusResponse", response),
-            Access::User { response, .. } => message("etcdserverpb.AuthUserGetResponse", response),
-            Access::Users(response) => message("etcdserverpb.AuthUserListResponse", response),
-            Access::Role { response, .. } => message("etcdserverpb.AuthRoleGetResponse", response),
-            Access::Roles(response) => message("etcdserverpb.AuthRoleListResponse", response),
-        },
+        Output::Cluster { change, .. } => encoded(change.encode()),
+        Output::Access(access) => encoded(access.encode()),
         Output::Health(all) => list_or_null(all, |health| {
             let mut fields = vec![
                 ("endpoint", plain(&*health.endpoint)),
-                ("health", plain(health.healthy)),
+                ("health", plain(health.error.is_empty())),
                 ("took", plain(&*health.took)),
             ];
             fields.extend(Some(("error", plain(&*health.error))).filter(is_set));
@@ -215,19 +200,19 @@ fn is_set((_, value): &Field<'_>) -> bool {
 }
 
 fn message<'a>(name: &'static str, message: &impl Message) -> Json<'a> {
-    Json::Message(name, message.encode_to_vec().into())
+    encoded((name, message.encode_to_vec()))
+}
+
+fn encoded<'a>((name, bytes): (&'static str, Vec<u8>)) -> Json<'a> {
+    Json::Message(name, bytes.into())
 }
 
 fn plain<'a>(value: impl Into<Value>) -> Json<'a> {
     Json::Plain(value.into())
 }
 
-fn null<'a>() -> Json<'a> {
-    Json::Plain(Value::Null)
-}
-
 fn list_or_null<'a, T>(items: &'a [T], convert: impl Fn(&'a T) -> Json<'a>) -> Json<'a> {
-    if items.is_empty() { null() } else { Json::List(items.iter().map(convert).collect()) }
+    if items.is_empty() { plain(Value::Null) } else { Json::List(items.iter().map(convert).collect()) }
 }
 
 /// The form of the ids of clusters, members and leases.

@@ -6,44 +6,12 @@ mod json;
 mod simple;
 
 pub(crate) use access::Access;
-use api::{etcdserverpb as pb, mvccpb};
+use api::etcdserverpb as pb;
 pub(crate) use json::object_of_texts;
 use prost::Message;
 
 use crate::cli::table::draw;
-use crate::cli::{Code, Exit, Mode, write_out};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
-    Simple,
-    Fields,
-    Json,
-    Protobuf,
-    Table,
-}
-
-impl Format {
-    pub(crate) fn parse(name: &str) -> Result<Format, Exit> {
-        Ok(match name {
-            "simple" => Format::Simple,
-            "fields" => Format::Fields,
-            "json" => Format::Json,
-            "protobuf" => Format::Protobuf,
-            "table" => Format::Table,
-            _ => return Err(Exit::new(Code::BadFeature, "unsupported output format")),
-        })
-    }
-
-    pub(crate) fn unsupported(self) -> Exit {
-        let name = format!("{self:?}").to_lowercase();
-        Exit::new(Code::BadFeature, format!("{name} not supported as output format"))
-    }
-
-    /// For a command that has only the simple format and JSON.
-    pub(crate) fn check_simple_or_json(self) -> Result<(), Exit> {
-        if matches!(self, Format::Simple | Format::Json) { Ok(()) } else { Err(self.unsupported()) }
-    }
-}
+use crate::cli::{Code, Exit, Format, Mode};
 
 /// The parts of a key-value pair that the simple format prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,21 +30,9 @@ pub(crate) struct Style {
     pub(crate) mode: Mode,
 }
 
-/// A watch response, or the end of a watch.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct WatchReport {
-    pub(crate) header: Option<pb::ResponseHeader>,
-    /// `None` prints as `null` in JSON.
-    pub(crate) events: Option<Vec<mvccpb::Event>>,
-    pub(crate) compact_revision: i64,
-    pub(crate) canceled: bool,
-    pub(crate) cancel_reason: String,
-}
-
 #[derive(Clone, Debug)]
 pub(crate) struct Health {
     pub(crate) endpoint: String,
-    pub(crate) healthy: bool,
     pub(crate) took: String,
     /// Empty if the endpoint is healthy.
     pub(crate) error: String,
@@ -102,6 +58,18 @@ pub(crate) enum ClusterChange {
     Downgrade(pb::DowngradeResponse),
 }
 
+impl ClusterChange {
+    /// The full name of the response's type, and its encoding.
+    fn encode(&self) -> (&'static str, Vec<u8>) {
+        match self {
+            Self::Added(response) => ("etcdserverpb.MemberAddResponse", response.encode_to_vec()),
+            Self::Members(response) => ("etcdserverpb.MemberListResponse", response.encode_to_vec()),
+            Self::LeaderMoved(response) => ("etcdserverpb.MoveLeaderResponse", response.encode_to_vec()),
+            Self::Downgrade(response) => ("etcdserverpb.DowngradeResponse", response.encode_to_vec()),
+        }
+    }
+}
+
 /// Everything a command may print.
 #[derive(Clone, Debug)]
 pub(crate) enum Output {
@@ -109,7 +77,7 @@ pub(crate) enum Output {
     Put(pb::PutResponse),
     Del(pb::DeleteRangeResponse),
     Txn(pb::TxnResponse),
-    Watch(WatchReport),
+    Watch(pb::WatchResponse),
     Grant(pb::LeaseGrantResponse),
     Revoke { id: i64, response: pb::LeaseRevokeResponse },
     KeepAlive(pb::LeaseKeepAliveResponse),
@@ -135,19 +103,16 @@ impl Style {
         self.hex && self.mode == Mode::Native
     }
 
-    /// Writes to stdout and flushes. Unhealthy endpoints may go to stderr.
-    pub(crate) fn print(self, output: &Output) -> Result<(), Exit> {
-        write_out(&self.render(output)?);
-        Ok(())
-    }
-
     pub(crate) fn render(self, output: &Output) -> Result<Vec<u8>, Exit> {
         match self.format {
             Format::Simple => Ok(simple::render(self, output)),
             Format::Fields => fields::render(self, output),
             Format::Json => Ok(json::render(self, output)),
             Format::Protobuf => render_protobuf(output),
-            Format::Table => render_table(output),
+            Format::Table => {
+                let (head, rows) = cells::of(output).ok_or_else(|| Format::Table.unsupported())?;
+                Ok(draw(&head, &rows).into_bytes())
+            }
         }
     }
 }
@@ -156,15 +121,15 @@ fn alarm_name(kind: i32) -> String {
     pb::AlarmType::try_from(kind).map_or_else(|_| kind.to_string(), |kind| kind.as_str_name().to_owned())
 }
 
-/// The row for one endpoint or member, shared by the simple and table formats.
+/// The rows for endpoints and members, shared by the simple and table formats.
 mod cells {
     use base::text::byte_size;
 
-    use super::{EndpointStatus, Health, pb};
+    use super::{EndpointStatus, Health, Output, pb};
 
-    pub(super) const MEMBER: [&str; 6] = ["ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"];
-    pub(super) const HEALTH: [&str; 4] = ["endpoint", "health", "took", "error"];
-    pub(super) const HASH_KV: [&str; 3] = ["endpoint", "hash", "hash_revision"];
+    const MEMBER: [&str; 6] = ["ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"];
+    const HEALTH: [&str; 4] = ["endpoint", "health", "took", "error"];
+    const HASH_KV: [&str; 3] = ["endpoint", "hash", "hash_revision"];
     const STATUS: [&str; 16] = [
         "endpoint",
         "ID",
@@ -184,7 +149,18 @@ mod cells {
         "downgrade enabled",
     ];
 
-    pub(super) fn member(member: &pb::Member) -> Vec<String> {
+    /// The head and the rows. `None` for any other output.
+    pub(super) fn of(output: &Output) -> Option<(Vec<&'static str>, Vec<Vec<String>>)> {
+        Some(match output {
+            Output::MemberList(response) => (MEMBER.into(), response.members.iter().map(member).collect()),
+            Output::Health(all) => (HEALTH.into(), all.iter().map(health).collect()),
+            Output::Status(all) => statuses(all),
+            Output::HashKv(all) => (HASH_KV.into(), all.iter().map(hash_kv).collect()),
+            _ => return None,
+        })
+    }
+
+    fn member(member: &pb::Member) -> Vec<String> {
         vec![
             format!("{:x}", member.id),
             if member.name.is_empty() { "unstarted" } else { "started" }.to_owned(),
@@ -195,16 +171,16 @@ mod cells {
         ]
     }
 
-    pub(super) fn health(health: &Health) -> Vec<String> {
-        vec![health.endpoint.clone(), health.healthy.to_string(), health.took.clone(), health.error.clone()]
+    fn health(Health { endpoint, took, error }: &Health) -> Vec<String> {
+        vec![endpoint.clone(), error.is_empty().to_string(), took.clone(), error.clone()]
     }
 
-    pub(super) fn hash_kv(endpoint: &str, response: &pb::HashKvResponse) -> Vec<String> {
+    fn hash_kv((endpoint, response): &(String, pb::HashKvResponse)) -> Vec<String> {
         vec![endpoint.to_owned(), response.hash.to_string(), response.hash_revision.to_string()]
     }
 
-    /// The head and the rows. Graven's version and a replica's lag get a column only if some member has one.
-    pub(super) fn statuses(all: &[EndpointStatus]) -> (Vec<&'static str>, Vec<Vec<String>>) {
+    /// Graven's version and a replica's lag get a column only if some member has one.
+    fn statuses(all: &[EndpointStatus]) -> (Vec<&'static str>, Vec<Vec<String>>) {
         let has_graven = all.iter().any(|one| one.graven_version.is_some());
         let has_replica = all.iter().any(|one| one.replica.is_some());
         let row = |one: &EndpointStatus| {
@@ -246,22 +222,6 @@ mod cells {
     }
 }
 
-/// `-w table`: supported for members and endpoints, one row each.
-fn render_table(output: &Output) -> Result<Vec<u8>, Exit> {
-    let (head, rows): (Vec<&str>, Vec<Vec<String>>) = match output {
-        Output::MemberList(response) => {
-            (cells::MEMBER.to_vec(), response.members.iter().map(cells::member).collect())
-        }
-        Output::Health(all) => (cells::HEALTH.to_vec(), all.iter().map(cells::health).collect()),
-        Output::Status(all) => cells::statuses(all),
-        Output::HashKv(all) => {
-            (cells::HASH_KV.to_vec(), all.iter().map(|(e, h)| cells::hash_kv(e, h)).collect())
-        }
-        _ => return Err(Format::Table.unsupported()),
-    };
-    Ok(draw(&head, &rows).into_bytes())
-}
-
 /// `-w protobuf`: only the encoded message. For lease responses, etcdctl encodes only the header, so this does too.
 fn render_protobuf(output: &Output) -> Result<Vec<u8>, Exit> {
     let header = |header: &Option<pb::ResponseHeader>| header.unwrap_or_default().encode_to_vec();
@@ -270,32 +230,21 @@ fn render_protobuf(output: &Output) -> Result<Vec<u8>, Exit> {
         Output::Put(response) => response.encode_to_vec(),
         Output::Del(response) => response.encode_to_vec(),
         Output::Txn(response) => response.encode_to_vec(),
-        Output::Watch(report) => pb::WatchResponse {
-            header: report.header,
-            events: report.events.clone().unwrap_or_default(),
-            compact_revision: report.compact_revision,
-            canceled: report.canceled,
-            ..Default::default()
+        // etcdctl leaves out the reason.
+        Output::Watch(response) => {
+            pb::WatchResponse { cancel_reason: String::new(), ..response.clone() }.encode_to_vec()
         }
-        .encode_to_vec(),
         Output::Grant(response) => header(&response.header),
         Output::KeepAlive(response) => header(&response.header),
         Output::TimeToLive { response, .. } => header(&response.header),
         Output::Leases(response) => header(&response.header),
         Output::MemberList(response) => response.encode_to_vec(),
         Output::Alarms(response) => response.encode_to_vec(),
-        Output::Cluster { change, .. } => match change {
-            ClusterChange::Added(response) => response.encode_to_vec(),
-            ClusterChange::Members(response) => response.encode_to_vec(),
-            ClusterChange::LeaderMoved(response) => response.encode_to_vec(),
-            ClusterChange::Downgrade(response) => response.encode_to_vec(),
-        },
-        Output::Access(output) => access::protobuf(output),
+        Output::Cluster { change, .. } => change.encode().1,
+        Output::Access(access) => access.encode().1,
         Output::Revoke { .. } => {
-            return Err(Exit::new(
-                Code::BadFeature,
-                "marshal unsupported for type *clientv3.LeaseRevokeResponse",
-            ));
+            let message = "marshal unsupported for type *clientv3.LeaseRevokeResponse";
+            return Err(Exit::new(Code::BadFeature, message));
         }
         Output::Health(_) | Output::Status(_) | Output::HashKv(_) => {
             return Err(Format::Protobuf.unsupported());

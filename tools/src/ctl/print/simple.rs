@@ -4,7 +4,7 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
 
-use super::{Output, Shown, Style, WatchReport, access, alarm_name, cells};
+use super::{Health, Output, Shown, Style, access, alarm_name, cells};
 use crate::cli::write_err;
 
 /// Unhealthy endpoints go to stderr.
@@ -15,7 +15,7 @@ pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
         Output::Put(response) => lines.put(response),
         Output::Del(response) => lines.del(response),
         Output::Txn(response) => lines.txn(response),
-        Output::Watch(report) => lines.watch(report),
+        Output::Watch(response) => lines.watch(response),
         Output::Grant(response) => {
             lines.line(format!("lease {:016x} granted with TTL({}s)", response.id, response.ttl));
         }
@@ -30,9 +30,9 @@ pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
         }
         Output::Cluster { message, .. } => lines.line(message),
         Output::Access(output) => lines.out = access::simple(style, output),
-        Output::MemberList(response) => response.members.iter().for_each(|m| lines.row(&cells::member(m))),
-        Output::Status(all) => cells::statuses(all).1.iter().for_each(|row| lines.row(row)),
-        Output::HashKv(all) => all.iter().for_each(|(endpoint, h)| lines.row(&cells::hash_kv(endpoint, h))),
+        Output::MemberList(_) | Output::Status(_) | Output::HashKv(_) => {
+            cells::of(output).unwrap_or_default().1.iter().for_each(|row| lines.line(row.join(", ")));
+        }
         // etcdctl prints one or two spaces between the fields, depending on its build.
         Output::Alarms(response) => response.alarms.iter().for_each(|alarm| {
             let member = match alarm.member_id {
@@ -42,18 +42,13 @@ pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
             lines.line(format!("{member}alarm:{}", alarm_name(alarm.alarm)));
         }),
         Output::Health(all) => {
-            for health in all {
-                let endpoint = &health.endpoint;
-                if health.error.is_empty() {
-                    let took = &health.took;
+            for Health { endpoint, took, error } in all {
+                if error.is_empty() {
                     lines.line(format!(
                         "{endpoint} is healthy: successfully committed proposal: took = {took}"
                     ));
                 } else {
-                    write_err(&format!(
-                        "{endpoint} is unhealthy: failed to commit proposal: {}\n",
-                        health.error
-                    ));
+                    write_err(&format!("{endpoint} is unhealthy: failed to commit proposal: {error}\n"));
                 }
             }
         }
@@ -70,10 +65,6 @@ impl Lines {
     fn line(&mut self, text: impl AsRef<[u8]>) {
         self.out.extend_from_slice(text.as_ref());
         self.out.push(b'\n');
-    }
-
-    fn row(&mut self, cells: &[String]) {
-        self.line(cells.join(", "));
     }
 
     fn kv(&mut self, kv: &KeyValue) {
@@ -122,8 +113,8 @@ impl Lines {
         }
     }
 
-    fn watch(&mut self, report: &WatchReport) {
-        for event in report.events.iter().flatten() {
+    fn watch(&mut self, response: &pb::WatchResponse) {
+        for event in &response.events {
             self.line(event.r#type().as_str_name());
             event.prev_kv.iter().for_each(|kv| self.kv(kv));
             self.kv(&event.kv.clone().unwrap_or_default());
@@ -131,16 +122,12 @@ impl Lines {
     }
 
     fn time_to_live(&mut self, response: &pb::LeaseTimeToLiveResponse, keys: bool) {
-        let id = response.id;
-        if response.granted_ttl == 0 && response.ttl == -1 {
-            self.line(format!("lease {id:016x} already expired"));
-            return;
+        let pb::LeaseTimeToLiveResponse { id, granted_ttl, ttl, .. } = *response;
+        if granted_ttl == 0 && ttl == -1 {
+            return self.line(format!("lease {id:016x} already expired"));
         }
-        let head = format!(
-            "lease {id:016x} granted with TTL({}s), remaining({}s)",
-            response.granted_ttl, response.ttl
-        );
-        let mut line = head.into_bytes();
+        let mut line =
+            format!("lease {id:016x} granted with TTL({granted_ttl}s), remaining({ttl}s)").into_bytes();
         if keys {
             line.extend_from_slice(b", attached keys([");
             line.extend_from_slice(&response.keys.join(&b' '));

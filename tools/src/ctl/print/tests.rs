@@ -122,7 +122,7 @@ fn watch() {
     };
     let deleted = KeyValue { key: Bytes::from_static(b"b"), mod_revision: 5, ..Default::default() };
     let delete = Event { r#type: 1, kv: Some(deleted), prev_kv: None };
-    let report = WatchReport { header: header(5), events: Some(vec![put, delete]), ..Default::default() };
+    let report = pb::WatchResponse { header: header(5), events: vec![put, delete], ..Default::default() };
     let output = Output::Watch(report);
     assert_eq!(render(Format::Simple, &output), "PUT\na\"\nold\na\"\n?\n\nDELETE\nb\n\n");
     let json = render(Format::Json, &output);
@@ -133,7 +133,7 @@ fn watch() {
         "{json}"
     );
     assert!(json.contains("{\"type\":1,\"kv\":{\"key\":\"Yg==\",\"mod_revision\":5}}]"), "{json}");
-    let end = WatchReport { canceled: true, ..Default::default() };
+    let end = pb::WatchResponse { canceled: true, ..Default::default() };
     assert_eq!(
         render(Format::Json, &Output::Watch(end)),
         "{\"Header\":{},\"Events\":null,\"CompactRevision\":0,\"Canceled\":true,\"Created\":false,\"CancelReason\":\"\"}\n"
@@ -264,7 +264,7 @@ fn endpoints() {
     let with_errors = status_of("e", pb::StatusResponse { errors, db_size: 0, ..status });
     assert!(render(Format::Fields, &with_errors).contains("\"Errors\" : [one two]\n"));
     assert!(render(Format::Simple, &with_errors).ends_with(", one, two, , false\n"));
-    let unhealthy = Health { endpoint: "e".into(), healthy: false, took: "1ms".into(), error: "why".into() };
+    let unhealthy = Health { endpoint: "e".into(), took: "1ms".into(), error: "why".into() };
     assert_eq!(
         render(Format::Json, &Output::Health(vec![unhealthy])),
         "[{\"endpoint\":\"e\",\"health\":false,\"took\":\"1ms\",\"error\":\"why\"}]\n"
@@ -339,7 +339,7 @@ fn hex_json_has_no_number_above_2_to_the_53() {
         Output::Get(pb::RangeResponse { header: header(3), kvs: vec![kv], ..Default::default() }),
         Output::Put(put),
         Output::Txn(pb::TxnResponse { header: header(3), succeeded: true, responses: vec![op] }),
-        Output::Watch(WatchReport { header: header(3), ..Default::default() }),
+        Output::Watch(pb::WatchResponse { header: header(3), ..Default::default() }),
         Output::Grant(pb::LeaseGrantResponse { header: header(3), id: lease, ttl: 1, error: String::new() }),
         Output::KeepAlive(pb::LeaseKeepAliveResponse { header: header(3), id: lease, ttl: 1 }),
         Output::TimeToLive {

@@ -12,7 +12,7 @@ use state::data_dir::{old_copies, reject_log_of_other};
 use state::maintenance::ErasureFailure;
 
 use super::required;
-use crate::cli::{Action, Code, Command, Exit, Flag, Invocation, Kind, Mode};
+use crate::cli::{Code, Command, Exit, Invocation, Mode, text_flag};
 use crate::utl::data_dir::{ExclusiveDataDir, find_wal_dir, path_error};
 use crate::utl::lock::LockTimeout;
 use crate::utl::log;
@@ -21,16 +21,11 @@ pub(super) static DEFRAG: Command = Command {
     usage: "defrag",
     short: "Defragments the storage of the etcd",
     flags: &[
-        Flag::new("data-dir", Kind::Text(""), "Required. Defragments a data directory not in use by etcd."),
-        Flag::new(
-            "wal-dir",
-            Kind::Text(""),
-            "The directory of the member's log, if that has moved since its last start.",
-        ),
+        text_flag("data-dir", "Required. Defragments a data directory not in use by etcd."),
+        text_flag("wal-dir", "The directory of the member's log, if that has moved since its last start."),
     ],
     native_flags: &["wal-dir"],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 /// Pages to process before checking whether a checkpoint is needed.
@@ -39,8 +34,8 @@ const SLICE_PAGES: usize = 4096;
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     required(&invocation, &["data-dir"])?;
     let data_dir = invocation.flags.text("data-dir");
-    let wal_dir = Some(invocation.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(Path::new);
-    let remaining = defragment(Path::new(data_dir), wal_dir, LockTimeout::of(&invocation))
+    let wal_dir = invocation.path_flag("wal-dir");
+    let remaining = defragment(Path::new(data_dir), wal_dir.as_deref(), LockTimeout::of(&invocation))
         .map_err(|error| Exit::error(format!("Failed to defragment etcd data[{data_dir}] ({error})")))?;
     if remaining.is_empty() {
         return Ok(());

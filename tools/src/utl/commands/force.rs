@@ -10,7 +10,7 @@ use base::files;
 use base::files::force;
 
 use super::required;
-use crate::cli::{Action, Arguments, Command, Exit, Flag, Invocation, Kind, printable, write_out};
+use crate::cli::{Arguments, Command, Exit, Invocation, printable, switch, text_flag, write_out};
 use crate::utl::data_dir::{open_regular, path_error};
 use crate::utl::lock::{EXCLUSIVE, LockTimeout, SHARED};
 
@@ -37,17 +37,15 @@ Only a peer that is silent counts as lost. If a peer's machine is off, but its n
 responds at its address, name the peer in --assume-lost.
 ",
     flags: &[
-        Flag::new("data-dir", Kind::Text(""), "Required. The data directory of the running member."),
-        Flag::new("dry-run", Kind::Bool(false), "Say what would be lost, and change nothing."),
-        Flag::new(
+        text_flag("data-dir", "Required. The data directory of the running member."),
+        switch("dry-run", "Say what would be lost, and change nothing."),
+        text_flag(
             "assume-lost",
-            Kind::Text(""),
             "Names or IDs of peers that are off, although their addresses are not silent. Separated by commas.",
         ),
     ],
     arguments: Arguments::Rejected,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -75,7 +73,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         force::POSSIBLE => format!("The member can be forced. Nothing was changed.\n{text}\n"),
         _ => return Err(Exit::error(text)),
     };
-    write_out(output.as_bytes());
+    write_out(output);
     Ok(())
 }
 

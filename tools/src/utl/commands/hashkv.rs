@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::hash::{BuildHasher as _, RandomState};
 use std::path::Path;
 
 use api::mvccpb::KeyValue;
@@ -10,12 +9,12 @@ use prost::Message as _;
 use serde::Serialize;
 use state::bolt::{self, Entry, Reader};
 
-use crate::cli::table::draw;
-use crate::cli::{Action, Code, Command, Exit, Flag, Invocation, Kind, Mode, usage_error, write_out};
+use crate::cli::{Command, Exit, Flag, Invocation, Kind, Mode, usage_error, write_out};
 use crate::utl::data_dir::{opened, path_of};
 use crate::utl::database::{SKIP_LOG, SourceLog, wal_dir_flag};
 use crate::utl::lock::{LockTimeout, SHARED, lock_member_of};
-use crate::utl::snapshot::{check_stored_hash, check_whole_snapshot};
+use crate::utl::print::{row, row_format};
+use crate::utl::snapshot::{KeyHasher, RevisionKey, check_stored_hash, check_whole_snapshot};
 
 const WAL_DIR: Flag = wal_dir_flag("wal-dir");
 
@@ -28,8 +27,7 @@ pub(super) static HASHKV: Command = Command {
         WAL_DIR,
     ],
     native_flags: &[SKIP_LOG.name, WAL_DIR.name],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 const HEAD: [&str; 3] = ["hash", "hash revision", "compact revision"];
@@ -49,7 +47,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         let count = invocation.args.len();
         return Err(usage_error(invocation.path, &format!("accepts 1 arg(s), received {count}")));
     };
-    let print = printer(invocation.flags.text("write-out"))?;
+    let format = row_format(&invocation)?;
     let path = path_of(path);
     let (at, timeout) = (invocation.flags.int("rev"), LockTimeout::of(&invocation));
     let mut hash = hash(&path, at, timeout, &SourceLog::of(&invocation, &WAL_DIR)).map_err(Exit::error)?;
@@ -57,28 +55,11 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
         // For a negative revision, etcdutl hashes no records.
         (hash.hash, hash.hash_revision) = (crc32c::crc32c(b"key"), at);
     }
-    write_out(print(&hash).as_bytes());
+    let cells =
+        vec![hash.hash.to_string(), hash.hash_revision.to_string(), hash.compact_revision.to_string()];
+    let fields = ["Hash", "Hash revision", "Compact revision"].into_iter().zip(cells.clone());
+    write_out(row(format, &hash, &HEAD, cells, fields));
     Ok(())
-}
-
-fn printer(format: &str) -> Result<fn(&HashKv) -> String, Exit> {
-    Ok(match format {
-        "simple" => |hash| cells(hash).join(", ") + "\n",
-        "json" => |hash| serde_json::to_string(hash).expect("plain data always serializes") + "\n",
-        "table" => |hash| draw(&HEAD, &[cells(hash)]),
-        "fields" => |hash| {
-            let HashKv { hash, hash_revision, compact_revision } = hash;
-            format!(
-                "\"Hash\" : {hash}\n\"Hash revision\" : {hash_revision}\n\"Compact revision\" : {compact_revision}\n"
-            )
-        },
-        "protobuf" => return Err(Exit::new(Code::BadFeature, "protobuf not supported as output format")),
-        _ => return Err(Exit::new(Code::BadFeature, "unsupported output format")),
-    })
-}
-
-fn cells(hash: &HashKv) -> Vec<String> {
-    vec![hash.hash.to_string(), hash.hash_revision.to_string(), hash.compact_revision.to_string()]
 }
 
 fn hash(path: &Path, at: i64, timeout: LockTimeout, log: &SourceLog) -> Result<HashKv, String> {
@@ -112,12 +93,12 @@ fn hash_of_snapshot(path: &Path, file: File, at: i64) -> Result<HashKv, String> 
     let reader = Reader::open(file).map_err(|error| failed(&error))?;
     let compact_revision = compacted(&reader).map_err(|error| failed(&error))?;
     let mut newest = Newest { revision: compact_revision.max(1), ..Newest::default() };
-    each_record(&reader, |revision, value| newest.observe(revision, value, at))
+    each_record(&reader, |revision, _, value| newest.observe(revision, value, at))
         .map_err(|error| failed(&error))?;
     let hash_revision = resolve_revision(at, compact_revision, newest.revision)?;
     let any_alive = newest.by_key.values().any(|newest| !newest.is_tombstone);
     let mut hash = crc32c::crc32c(b"key");
-    let add = |revision: RevisionKey<'_>, value: &[u8]| {
+    let add = |revision: RevisionKey, key: &[u8], value: &[u8]| {
         let counts = match revision.main {
             main if main > hash_revision => false,
             main if main > compact_revision => true,
@@ -126,7 +107,7 @@ fn hash_of_snapshot(path: &Path, file: File, at: i64) -> Result<HashKv, String> 
             _ => !any_alive || newest.is(revision, value)?,
         };
         if counts {
-            hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, revision.bytes), value);
+            hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, key), value);
         }
         Ok(())
     };
@@ -134,71 +115,44 @@ fn hash_of_snapshot(path: &Path, file: File, at: i64) -> Result<HashKv, String> 
     Ok(HashKv { hash, hash_revision, compact_revision })
 }
 
-/// The key of a record in etcd's `key` bucket.
-#[derive(Clone, Copy)]
-struct RevisionKey<'k> {
-    bytes: &'k [u8],
-    main: i64,
-    is_tombstone: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct RecordPosition {
-    main: i64,
-    sub: [u8; 8],
-    is_tombstone: bool,
-}
-
-/// The newest record of each key. Keys are identified by two hashes, which saves memory if they are long.
+/// The newest record of each key.
 #[derive(Default)]
 struct Newest {
     revision: i64,
-    by_key: HashMap<(u64, u64), RecordPosition>,
-    hashers: (RandomState, RandomState),
+    by_key: HashMap<(u64, u64), RevisionKey>,
+    hasher: KeyHasher,
 }
 
 impl Newest {
-    fn observe(&mut self, revision: RevisionKey<'_>, value: &[u8], at: i64) -> Result<(), String> {
+    fn observe(&mut self, revision: RevisionKey, value: &[u8], at: i64) -> Result<(), String> {
         self.revision = self.revision.max(revision.main);
         if at <= 0 || revision.main <= at {
-            self.by_key.insert(self.key(value)?, RecordPosition::of(revision));
+            self.by_key.insert(self.key(value)?, revision);
         }
         Ok(())
     }
 
-    fn is(&self, revision: RevisionKey<'_>, value: &[u8]) -> Result<bool, String> {
+    fn is(&self, revision: RevisionKey, value: &[u8]) -> Result<bool, String> {
         let newest = self.by_key.get(&self.key(value)?);
-        Ok(!revision.is_tombstone && newest == Some(&RecordPosition::of(revision)))
+        Ok(!revision.is_tombstone && newest == Some(&revision))
     }
 
     fn key(&self, value: &[u8]) -> Result<(u64, u64), String> {
         let record = KeyValue::decode(value).map_err(|error| format!("a record is corrupt: {error}"))?;
-        Ok((self.hashers.0.hash_one(&record.key), self.hashers.1.hash_one(&record.key)))
-    }
-}
-
-impl RecordPosition {
-    fn of(revision: RevisionKey<'_>) -> RecordPosition {
-        let sub = revision.bytes[9..17].try_into().expect("the slice has eight bytes");
-        RecordPosition { main: revision.main, sub, is_tombstone: revision.is_tombstone }
+        Ok(self.hasher.hash(&record.key))
     }
 }
 
 fn each_record(
     reader: &Reader<File>,
-    mut each: impl FnMut(RevisionKey<'_>, &[u8]) -> Result<(), String>,
+    mut each: impl FnMut(RevisionKey, &[u8], &[u8]) -> Result<(), String>,
 ) -> Result<(), String> {
     let text = |error: bolt::Error| error.to_string();
     let keys = reader.bucket(b"key").map_err(text)?.ok_or("it has no bucket \"key\"")?;
     let mut cursor = reader.cursor(keys).map_err(text)?;
     while let Some(entry) = cursor.next().map_err(text)? {
         let Entry::Record { key, value } = entry else { continue };
-        let main = key.first_chunk().filter(|_| matches!(key.len(), 17 | 18));
-        let main = main.ok_or_else(|| format!("cannot parse revision key: {}", base::text::quote(key)))?;
-        each(
-            RevisionKey { bytes: key, main: i64::from_be_bytes(*main), is_tombstone: key.len() == 18 },
-            value,
-        )?;
+        each(RevisionKey::parse(key)?, key, value)?;
     }
     Ok(())
 }

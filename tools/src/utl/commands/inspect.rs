@@ -7,14 +7,13 @@ use graven::{InspectedEntry, InspectedKeyspace, Options, Store};
 use serde_json::json;
 
 use crate::cli::table::draw;
-use crate::cli::{Action, Code, Command, Exit, Flag, Flags, Invocation, Kind, write_out};
+use crate::cli::{Code, Command, Exit, Flag, Flags, Format, Invocation, Kind, switch, text_flag, write_out};
 use crate::utl::data_dir::{find_wal_dir, path_of};
 use crate::utl::examine::examine;
-use crate::utl::print::{self, Format};
+use crate::utl::print;
 use crate::utl::report::{Report, Verdict};
 
-const WAL_DIR: Flag =
-    Flag::new("wal-dir", Kind::Text(""), "directory of the log, if the member was started with --wal-dir");
+const WAL_DIR: Flag = text_flag("wal-dir", "directory of the log, if the member was started with --wal-dir");
 
 pub(super) static CHECK: Command = Command {
     usage: "check <data directory | db | segment>",
@@ -24,9 +23,8 @@ compares the database with the log, and reports each problem with its location a
 
 Exit code 0: sound. 1: damaged, or a member would not start on it. 2: could not tell.",
     flags: &[WAL_DIR],
-    action: Action::Run(|invocation| examine_argument(&invocation, print::check)),
     usage_error: Code::Undecided,
-    ..Command::EMPTY
+    ..Command::running(|invocation| examine_argument(&invocation, print::check))
 };
 
 pub(super) static INSPECT: Command = Command {
@@ -40,17 +38,16 @@ The keys of tables are decoded. A bound has the form of a printed key, or of its
 
 The exit codes are those of check.",
     flags: &FLAGS,
-    action: Action::Run(run),
     usage_error: Code::Undecided,
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 static FLAGS: [Flag; 6] = [
-    Flag::new("from", Kind::Text(""), "with --keyspace, the first key to print"),
-    Flag::new("keyspace", Kind::Text(""), "print the keys and values of this keyspace or table"),
-    Flag::new("keyspaces", Kind::Bool(false), "list the keyspaces with their types, counts and bytes"),
+    text_flag("from", "with --keyspace, the first key to print"),
+    text_flag("keyspace", "print the keys and values of this keyspace or table"),
+    switch("keyspaces", "list the keyspaces with their types, counts and bytes"),
     Flag::new("limit", Kind::Uint(0), "with --keyspace, the most keys to print (default: all)"),
-    Flag::new("to", Kind::Text(""), "with --keyspace, the last key to print"),
+    text_flag("to", "with --keyspace, the last key to print"),
     WAL_DIR,
 ];
 
@@ -84,16 +81,17 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
 /// The output format, the path that is the only argument, and the directory of the log.
 fn examined_files(invocation: &Invocation<'_>) -> Result<(Format, PathBuf, Option<PathBuf>), Exit> {
     let format = Format::parse(invocation.flags.text("write-out"))
+        .ok()
+        .filter(|format| format.is_json().is_ok())
         .ok_or_else(|| undecided("unsupported output format".to_owned()))?;
     let name = invocation.path.command().name();
     let [path] = invocation.args.as_slice() else {
         return Err(undecided(format!("{name} command needs 1 argument: a data directory or a file of one")));
     };
-    let wal_dir = Some(invocation.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    Ok((format, path_of(path), wal_dir))
+    Ok((format, path_of(path), invocation.path_flag("wal-dir")))
 }
 
-fn undecided(text: String) -> Exit {
+fn undecided(text: impl std::fmt::Display) -> Exit {
     Exit::new(Code::Undecided, text)
 }
 
@@ -101,7 +99,7 @@ fn undecided(text: String) -> Exit {
 fn examine_argument(invocation: &Invocation<'_>, render: fn(&Report, Format) -> String) -> Result<(), Exit> {
     let (format, path, wal_dir) = examined_files(invocation)?;
     let report = examine(&path, wal_dir.as_deref()).map_err(undecided)?;
-    write_out(render(&report, format).as_bytes());
+    write_out(render(&report, format));
     match report.verdict {
         Verdict::Sound => Ok(()),
         Verdict::Damaged => Err(Exit::silent(Code::Error)),
@@ -128,7 +126,7 @@ fn print_list(store: &Store, format: Format) -> graven::Result<()> {
             let object = |InspectedKeyspace { name, types, keys, key_bytes, value_bytes, .. }| json!({"name": name, "types": types, "keys": keys, "key_bytes": key_bytes, "value_bytes": value_bytes});
             format!("{}\n", json!({"keyspaces": Vec::from_iter(keyspaces.map(object))}))
         }
-        Format::Simple => {
+        _ => {
             let rows = keyspaces.map(|keyspace| {
                 vec![
                     // No name has a slash.
@@ -142,7 +140,7 @@ fn print_list(store: &Store, format: Format) -> graven::Result<()> {
             draw(&["keyspace", "types", "keys", "key_bytes", "value_bytes"], &Vec::from_iter(rows))
         }
     };
-    write_out(text.as_bytes());
+    write_out(text);
     Ok(())
 }
 
@@ -155,14 +153,14 @@ fn print_entries(store: &Store, keyspace: &str, flags: &Flags, format: Format) -
     let result = store.inspect_entries(keyspace, from, to, |InspectedEntry { key, value, .. }| {
         buffer += &match format {
             Format::Json => format!("{}\n", json!({"key": key, "value": value})),
-            Format::Simple => format!("{key} = {value}\n"),
+            _ => format!("{key} = {value}\n"),
         };
         if buffer.len() >= OUTPUT_BUFFER_BYTES {
-            write_out(std::mem::take(&mut buffer).as_bytes());
+            write_out(std::mem::take(&mut buffer));
         }
         count += 1;
         if limit == Some(count) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     });
-    write_out(buffer.as_bytes());
+    write_out(buffer);
     result
 }

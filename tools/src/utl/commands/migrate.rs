@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::required;
-use crate::cli::{Action, Command, Exit, Flag, Invocation, Kind};
+use crate::cli::{Command, Exit, Invocation, switch, text_flag};
 use crate::utl::data_dir::ExclusiveDataDir;
 use crate::utl::lock::LockTimeout;
 use crate::utl::log;
@@ -17,16 +17,14 @@ pub(super) static MIGRATE: Command = Command {
     usage: "migrate",
     short: ETCD_SHORT,
     flags: &[
-        Flag::new("data-dir", Kind::Text(""), "Path to the etcd data dir"),
-        Flag::new(
+        text_flag("data-dir", "Path to the etcd data dir"),
+        text_flag(
             "target-version",
-            Kind::Text(""),
             "Target etcd version to migrate contents of data dir. Minimal value 3.5. Format \"X.Y\" for example 3.6.",
         ),
-        Flag::new("force", Kind::Bool(false), ETCD_FORCE),
+        switch("force", ETCD_FORCE),
     ],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 /// The etcd storage version that Graven's format corresponds to.

@@ -11,9 +11,10 @@ mod verify;
 use super::export::EXPORT;
 use super::import::IMPORT;
 use super::snapshot::{ETCD_MAP_SIZE, SNAPSHOT};
+use crate::cli::completion::COMPLETION;
+use crate::cli::help::HELP;
 use crate::cli::{
-    Action, Arguments, Code, Command, Exit, Flag, Invocation, Kind, Mode, Removed, WRITE_OUT, completion,
-    help, usage_error, write_out,
+    Arguments, Code, Command, Exit, Flag, Invocation, Kind, Mode, Removed, WRITE_OUT, usage_error, write_out,
 };
 
 pub(super) static ROOT: Command = Command {
@@ -81,17 +82,10 @@ static GLOBAL: [Flag; 2] = [
     ),
 ];
 
-/// The help of `gravenutl` has no command groups.
-static COMPLETION: Command = Command { group: None, ..completion::COMPLETION };
-static HELP: Command = Command { group: None, ..help::HELP };
-
 /// Fails with cobra's error text if a required flag is missing.
 fn required(invocation: &Invocation<'_>, names: &[&str]) -> Result<(), Exit> {
-    let missing: Vec<String> = names
-        .iter()
-        .filter(|name| !invocation.flags.is_changed(name))
-        .map(|name| format!("\"{name}\""))
-        .collect();
+    let missing = names.iter().filter(|name| !invocation.flags.is_changed(name));
+    let missing = Vec::from_iter(missing.map(|name| format!("\"{name}\"")));
     if missing.is_empty() {
         return Ok(());
     }
@@ -104,16 +98,15 @@ static VERSION: Command = Command {
     usage: "version",
     short: "Prints the version of etcdutl",
     arguments: Arguments::Rejected,
-    action: Action::Run(run),
     usage_error: Code::Undecided,
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     write_out(match invocation.mode() {
-        Mode::Native => concat!("gravenutl version: ", env!("CARGO_PKG_VERSION"), "\n").as_bytes(),
+        Mode::Native => concat!("gravenutl version: ", env!("CARGO_PKG_VERSION"), "\n"),
         // The form in which scripts expect etcd's version.
-        Mode::Etcd => b"etcdutl version: 3.7.1\nAPI version: 3.7\n",
+        Mode::Etcd => "etcdutl version: 3.7.1\nAPI version: 3.7\n",
     });
     Ok(())
 }

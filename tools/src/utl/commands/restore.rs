@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::cli::backup_flags::{self, bad_flag, open_for_times};
 use crate::cli::{
-    Action, Arguments, Command, Exit, Flag, Invocation, Kind, note, table, write_err, write_out,
+    Arguments, Command, Exit, Flag, Invocation, Kind, note, switch, table, text_flag, write_err, write_out,
 };
 use crate::utl::snapshot::destination::{self, Destination};
 
@@ -21,10 +21,10 @@ pub(super) static RESTORE: Command = Command {
         backup_flags::URL,
         backup_flags::KEY_FILE,
         backup_flags::CA_FILE,
-        Flag::new("list", Kind::Bool(false), "List the restorable ranges instead of restoring"),
-        Flag::new("history", Kind::Text(""), "The history to restore from, if --list shows several"),
+        switch("list", "List the restorable ranges instead of restoring"),
+        text_flag("history", "The history to restore from, if --list shows several"),
         Flag::new("to-revision", Kind::Int(0), "Restore the state at this revision"),
-        Flag::new("to-time", Kind::Text(""), "Restore the state at this time, such as 2026-01-31T14:05:00Z"),
+        text_flag("to-time", "Restore the state at this time, such as 2026-01-31T14:05:00Z"),
         backup_flags::IGNORE_CLOCK_JUMPS,
         destination::DATA_DIR,
         destination::WAL_DIR,
@@ -38,8 +38,7 @@ pub(super) static RESTORE: Command = Command {
         destination::UNCOMPRESSED_PREFIXES,
     ],
     arguments: Arguments::Rejected,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -115,22 +114,13 @@ fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
         "simple" | "table" => {
             let rows = ranges.map(|HistoryRange { history, from, to, is_gap, is_locked }| {
                 let revisions = format!("{} to {}", from.revision, to.revision);
-                let state = if is_gap {
-                    "GAP"
-                } else if is_locked {
-                    "WRONG KEY"
-                } else {
-                    "restorable"
+                let state = match (is_gap, is_locked) {
+                    (true, _) => "GAP",
+                    (_, true) => "WRONG KEY",
+                    _ => "restorable",
                 };
                 let cluster = cluster(&history).unwrap_or_default();
-                vec![
-                    history,
-                    revisions,
-                    from.time.to_string(),
-                    to.time.to_string(),
-                    state.to_owned(),
-                    cluster,
-                ]
+                vec![history, revisions, from.time.to_string(), to.time.to_string(), state.into(), cluster]
             });
             table::draw(
                 &["history", "revisions", "from", "to", "state", "cluster id"],
@@ -139,7 +129,7 @@ fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
         }
         _ => return Err(Exit::bad_args("unsupported output format")),
     };
-    write_out(text.as_bytes());
+    write_out(text);
     archive.faults().for_each(|fault| note(&fault));
     Ok(())
 }

@@ -5,8 +5,7 @@ use features::backup::{Point, Verified};
 use serde_json::{Value, json};
 
 use crate::cli::{
-    Action, Arguments, Code, Command, Exit, Flag, Invocation, Kind, Progress, backup_flags, printable,
-    write_out,
+    Arguments, Code, Command, Exit, Invocation, Progress, backup_flags, printable, text_flag, write_out,
 };
 
 pub(super) static VERIFY: Command = Command {
@@ -20,12 +19,11 @@ The exit code is 0 if the backup is sound, 1 if it has a fault, and 2 if it coul
         backup_flags::URL,
         backup_flags::KEY_FILE,
         backup_flags::CA_FILE,
-        Flag::new("history", Kind::Text(""), "Check only this history"),
+        text_flag("history", "Check only this history"),
     ],
     arguments: Arguments::Rejected,
     usage_error: Code::BadArgs,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -42,7 +40,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let histories = archive.verify(&mut |read, total| progress.bar(read, total, "bytes"));
     progress.erase();
     let histories = histories.map_err(|error| Exit::new(Code::Undecided, error))?;
-    write_out(render(&histories).as_bytes());
+    write_out(render(&histories));
     if histories.iter().any(|history| !history.is_locked && !history.faults.is_empty()) {
         return Err(Exit::silent(Code::Error));
     }

@@ -10,26 +10,24 @@ use crate::utl::report::{Bucket, Database, Finding, MetaPage, Severity, Tree, re
 
 /// A readable database, kept open for further checks.
 pub(super) struct OpenDatabase {
-    pub(super) file: Arc<OsFile>,
+    file: Arc<OsFile>,
     pub(super) applied: engine::Applied,
+}
+
+impl OpenDatabase {
+    pub(super) fn store(&self) -> Result<engine::Store, Error> {
+        engine::Store::open(self.file.clone(), engine::Options::default())
+    }
 }
 
 /// Checks every page, every record and every key's head.
 pub(super) fn examine(path: &Path, findings: &mut Vec<Finding>) -> (Option<Database>, Option<OpenDatabase>) {
-    let file = match open_regular(path).and_then(|_| OsFile::open_read_only(path)) {
-        Ok(file) => Arc::new(file),
-        Err(error) => {
-            findings.push(Finding::unreadable(path, "open it", &error));
-            return (None, None);
-        }
-    };
-    let found = match engine::inspect(&*file) {
-        Ok(found) => found,
-        Err(error) => {
-            findings.push(error_finding(path, &error));
-            return (None, None);
-        }
-    };
+    let file = open_regular(path).and_then(|_| OsFile::open_read_only(path));
+    let inspected = file.map_err(|error| Finding::unreadable(path, "open it", &error)).and_then(|file| {
+        let found = engine::inspect(&file).map_err(|error| error_finding(path, &error))?;
+        Ok((Arc::new(file), found))
+    });
+    let Ok((file, found)) = inspected.map_err(|finding| findings.push(finding)) else { return (None, None) };
     let before = findings.len();
     let newest = found.newest().copied();
     let tree = match &found.verdict {

@@ -85,16 +85,8 @@ fn line(segment: &SegmentReport) -> Segment {
     let empty = Segment {
         file: segment.file.clone(),
         id: segment.id,
-        state: SegmentState::Unreadable,
         file_bytes: std::fs::metadata(&segment.file).map_or(0, |meta| meta.len()),
-        used_bytes: 0,
-        frames: 0,
-        entries: 0,
-        first_index: None,
-        last_index: None,
-        sequence: 0,
-        watermark: 0,
-        oldest_needed: 0,
+        ..Segment::default()
     };
     match &segment.content {
         SegmentContent::Unreadable(_) => empty,

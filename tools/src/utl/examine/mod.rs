@@ -5,7 +5,6 @@ mod log;
 
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
 
 use base::files;
 use database::OpenDatabase;
@@ -21,13 +20,7 @@ use super::report::{Database, Finding, Log, Report, Severity, Verdict, remedy};
 /// Examines a data directory, a database or a segment. Returns an error if `path` cannot be examined at all.
 pub(super) fn examine(path: &Path, wal_dir: Option<&Path>) -> Result<Report, String> {
     let kind = fs::metadata(path).map_err(|error| path_error(path, &error))?;
-    let mut report = Report {
-        path: path.to_path_buf(),
-        verdict: Verdict::Sound,
-        database: None,
-        log: None,
-        findings: Vec::new(),
-    };
+    let mut report = Report { path: path.to_path_buf(), ..Report::default() };
     if kind.is_dir() {
         member(path, wal_dir, &mut report)?;
     } else if wal_dir.is_some() {
@@ -182,9 +175,7 @@ fn mismatch_with_restore(dir: &DataDir, opened: Option<&OpenDatabase>) -> Option
     if restored.is_none() && applied_index > 0 {
         return None;
     }
-    let store = opened.map(|opened| Arc::clone(&opened.file) as Arc<dyn engine::File>);
-    let store = store.and_then(|file| engine::Store::open(file, engine::Options::default()).ok());
-    let revision = store.map_or(0, |store| store.revision());
+    let revision = opened.and_then(|opened| opened.store().ok()).map_or(0, |store| store.revision());
     if files::is_of_another_restore(applied_index, revision, restored) {
         let log = dir.wal.display();
         return Some(format!(
@@ -200,8 +191,7 @@ fn mismatch_with_restore(dir: &DataDir, opened: Option<&OpenDatabase>) -> Option
 
 /// Once the first entry is applied, the database lists the member as current or removed.
 fn check_membership(dir: &DataDir, opened: &OpenDatabase, member_id: u64, findings: &mut Vec<Finding>) {
-    let file = Arc::clone(&opened.file) as Arc<dyn engine::File>;
-    let known = engine::Store::open(file, engine::Options::default()).and_then(|store| {
+    let known = opened.store().and_then(|store| {
         let has = |bucket| store.system_get(bucket, &member_id.to_be_bytes()).map(|found| found.is_some());
         Ok(has(SystemBucket::Members)? || has(SystemBucket::MembersRemoved)?)
     });

@@ -13,11 +13,11 @@ use state::recovery::{self, Revisions};
 use state::snapshot;
 use state::snapshot::{Compacted, InitialLog, NewMember};
 
-use crate::cli::{Exit, Flag, Invocation, Kind, Mode, write_err};
+use crate::cli::{Exit, Flag, Invocation, Kind, Mode, switch, text_flag, write_err};
 
-pub(crate) const DATA_DIR: Flag = Flag::new("data-dir", Kind::Text(""), "Path to the output data directory");
+pub(crate) const DATA_DIR: Flag = text_flag("data-dir", "Path to the output data directory");
 pub(crate) const WAL_DIR: Flag =
-    Flag::new("wal-dir", Kind::Text(""), "Path to the WAL directory (use --data-dir if none given)");
+    text_flag("wal-dir", "Path to the WAL directory (use --data-dir if none given)");
 pub(crate) const CLUSTER: Flag = Flag::new(
     "initial-cluster",
     Kind::Text("default=http://localhost:2380"),
@@ -36,14 +36,12 @@ pub(crate) const PEER_URLS: Flag = Flag::new(
 pub(crate) const NAME: Flag = Flag::new("name", Kind::Text("default"), "Human-readable name for this member");
 pub(crate) const BUMP: Flag =
     Flag::new("bump-revision", Kind::Uint(0), "How much to increase the latest revision after restore");
-pub(crate) const MARK_COMPACTED: Flag = Flag::new(
+pub(crate) const MARK_COMPACTED: Flag = switch(
     "mark-compacted",
-    Kind::Bool(false),
     "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)",
 );
-pub(crate) const COMPRESSION: Flag = Flag::new(
+pub(crate) const COMPRESSION: Flag = switch(
     "compression",
-    Kind::Bool(false),
     "Compress values while restoring, so that the disk needs no room for all of them uncompressed",
 );
 pub(crate) const UNCOMPRESSED_PREFIXES: Flag = Flag::new(
@@ -73,8 +71,8 @@ impl Destination {
             (1.., true) => Compacted::AfterRaisingBy(raise),
             _ => return Err(Exit::bad_args("--mark-compacted required if --revision-bump > 0")),
         };
-        let [name, data_dir, wal_dir, initial, token, urls] =
-            [NAME, DATA_DIR, WAL_DIR, CLUSTER, TOKEN, PEER_URLS].map(|flag| flags.text(flag.name));
+        let [name, data_dir, initial, token, urls] =
+            [NAME, DATA_DIR, CLUSTER, TOKEN, PEER_URLS].map(|flag| flags.text(flag.name));
         if data_dir.is_empty() && name.contains('/') {
             let name = base::text::quote(name.as_bytes());
             return Err(Exit::bad_args(format!(
@@ -88,7 +86,7 @@ impl Destination {
         Ok(Destination {
             revisions: (invocation.mode() == Mode::Native).then_some(revisions),
             data_dir: if data_dir.is_empty() { format!("{name}.{ending}").into() } else { data_dir.into() },
-            wal_dir: Some(wal_dir).filter(|dir| !dir.is_empty()).map(PathBuf::from),
+            wal_dir: invocation.path_flag(WAL_DIR.name),
             beginning: cluster(name, initial, token, urls).map_err(Exit::error)?,
             compacted,
             uncommitted: 0,

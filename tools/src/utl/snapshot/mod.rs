@@ -5,10 +5,12 @@ mod restore;
 mod status;
 
 use std::fs::File;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use base::text::quote;
 use engine::Store;
 pub(super) use restore::ETCD_MAP_SIZE;
 use sha2::{Digest as _, Sha256};
@@ -35,6 +37,33 @@ type Hash = [u8; HASH_BYTES as usize];
 
 /// Small enough to stay in the CPU cache between reading and hashing.
 const CHUNK_BYTES: usize = 256 << 10;
+
+/// The key of a record in etcd's `key` bucket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct RevisionKey {
+    pub(super) main: i64,
+    sub: [u8; 8],
+    pub(super) is_tombstone: bool,
+}
+
+impl RevisionKey {
+    pub(super) fn parse(key: &[u8]) -> Result<RevisionKey, String> {
+        let parts =
+            key.first_chunk().zip(key.get(9..).and_then(<[u8]>::first_chunk)).filter(|_| key.len() <= 18);
+        let (main, sub) = parts.ok_or_else(|| format!("cannot parse revision key: {}", quote(key)))?;
+        Ok(RevisionKey { main: i64::from_be_bytes(*main), sub: *sub, is_tombstone: key.len() == 18 })
+    }
+}
+
+/// Identifies a key by two hashes, which saves memory if keys are long.
+#[derive(Default)]
+pub(super) struct KeyHasher(RandomState, RandomState);
+
+impl KeyHasher {
+    pub(super) fn hash(&self, key: &[u8]) -> (u64, u64) {
+        (self.0.hash_one(key), self.1.hash_one(key))
+    }
+}
 
 /// `None` if the file has no hash, as in a copy of a member's database.
 fn hash_offset(file: &File) -> io::Result<Option<u64>> {

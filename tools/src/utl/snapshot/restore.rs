@@ -19,7 +19,7 @@ use state::snapshot::{self, Compacted, NewMember, SnapshotWriter};
 
 use super::destination::{self, Destination};
 use super::{check_whole_snapshot, ends_within_hash, hash_mismatch, hash_offset};
-use crate::cli::{Action, Command, Exit, Flag, Invocation, Kind, write_err};
+use crate::cli::{Command, Exit, Flag, Invocation, Kind, switch, write_err};
 use crate::utl::data_dir::{opened, path_error, path_of};
 use crate::utl::database::{SKIP_LOG, SourceLog, wal_dir_flag};
 use crate::utl::lock::{LockTimeout, lock_member_of};
@@ -39,9 +39,8 @@ pub(super) static RESTORE: Command = Command {
         destination::TOKEN,
         destination::PEER_URLS,
         destination::NAME,
-        Flag::new(
+        switch(
             "skip-hash-check",
-            Kind::Bool(false),
             "Ignore snapshot integrity hash value (required if copied from data directory)",
         ),
         SKIP_LOG,
@@ -58,19 +57,16 @@ pub(super) static RESTORE: Command = Command {
         destination::COMPRESSION.name,
         destination::UNCOMPRESSED_PREFIXES.name,
     ],
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let flags = &invocation.flags;
-    let [snapshot] = invocation.args.as_slice() else {
-        return Err(Exit::bad_args("snapshot restore requires exactly one argument"));
-    };
+    let [snapshot] = invocation.arguments("snapshot restore requires exactly one argument")?;
     let destination = Destination::of(&invocation)?;
     let (data_dir, compacted) = (destination.data_dir.clone(), destination.compacted);
     let Destination { wal_dir, beginning, .. } = &destination;
-    let snapshot = path_of(snapshot);
+    let snapshot = path_of(&snapshot);
     let _locks = lock_member_of(&snapshot, LockTimeout::of(&invocation)).map_err(Exit::error)?;
     let text = |path: &Path| Value::from(path.to_string_lossy());
     let fields = [

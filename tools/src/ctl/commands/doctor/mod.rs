@@ -8,14 +8,12 @@ mod print;
 pub(super) mod probe;
 mod survey;
 
-use std::time::Duration;
-
 use features::diagnosis::{DEFAULT_SINCE, MAX_SINCE, Observations, Trouble, is_code};
 use observe::ClientPorts;
 use server_base::admin_api::gravenpb::finding::Severity;
 use survey::Survey;
 
-use crate::cli::{Action, Arguments, Code, Command, Exit, Flag, Group, Invocation, Kind, write_out};
+use crate::cli::{Arguments, Code, Command, Exit, Flag, Invocation, Kind, duration, switch, write_out};
 use crate::ctl::session::Session;
 
 pub(super) static DOCTOR: Command = Command {
@@ -33,19 +31,17 @@ examined.
   {ctl} doctor --since 12h --evidence
   {ctl} doctor -w json | jq -r '.findings[].code'
   {ctl} doctor --before-migration --endpoints etcd-1:2379",
-    group: Some(Group::ClusterMaintenance),
     flags: &[
-        Flag::new("before-migration", Kind::Bool(false), "also name what prevents replacing etcd members by Graven"),
+        switch("before-migration", "also name what prevents replacing etcd members by Graven"),
         Flag::new("compare-data", Kind::Bool(true), "compare the members' hashes, for which each reads all its data"),
-        Flag::new("evidence", Kind::Bool(false), "also print the evidence of each finding, and further advice"),
+        switch("evidence", "also print the evidence of each finding, and further advice"),
         Flag::new("ignore", Kind::List(&[]), "codes of findings to leave out of the output and the exit code"),
         Flag::new("sample", Kind::Duration(5_000_000_000), "time between the two readings of an etcd member's metrics"),
         Flag::new("since", Kind::Duration(DEFAULT_SINCE.as_nanos() as i64), "how far to look back, at most 48h"),
     ],
     arguments: Arguments::Rejected,
     usage_error: Code::BadArgs,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 /// The exit codes of monitoring plugins.
@@ -69,15 +65,13 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
-    let sample = invocation.flags.duration("sample");
-    let sample = u64::try_from(sample).map_err(|_| Exit::bad_args("--sample must not be negative"))?;
-    let since = u64::try_from(invocation.flags.duration("since")).ok().map(Duration::from_nanos);
-    let since = since
+    let sample = duration(&invocation.flags, "sample")?;
+    let since = duration(&invocation.flags, "since")
+        .ok()
         .filter(|since| *since <= MAX_SINCE)
         .ok_or_else(|| Exit::bad_args("--since must be from 0 to 48h"))?;
-    let is_before_migration = invocation.flags.bool("before-migration");
-    let compares_data = invocation.flags.bool("compare-data");
-    let with_evidence = invocation.flags.bool("evidence");
+    let [is_before_migration, compares_data, with_evidence] =
+        ["before-migration", "compare-data", "evidence"].map(|name| invocation.flags.bool(name));
     let ignored = invocation.flags.list("ignore").to_vec();
     if let Some(code) = ignored.iter().find(|code| !is_code(code)) {
         return Err(Exit::bad_args(format!(
@@ -85,15 +79,13 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
         )));
     }
     let session = Session::unauthenticated(invocation)?;
-    let is_json = super::du::is_json(&session)?;
-    let timeout = session.command_timeout;
+    let is_json = session.style.format.is_json()?;
     let (cluster, troubles) = session.run(async {
-        let survey = Survey::run(&session.client, timeout, Duration::from_nanos(sample)).await?;
+        let survey = Survey::run(&session.client, sample).await?;
         let cluster = survey.cluster();
         let settings = survey.etcd_settings().await;
         let client = survey.logged_in().unwrap_or(&session.client);
-        let ports =
-            ClientPorts::open(client, survey.responding_addresses(), cluster.members(), timeout).await;
+        let ports = ClientPorts::open(client, survey.responding_addresses(), cluster.members()).await;
         let observations = Observations {
             details: survey.details(&settings),
             records: survey.records(since.min(DEFAULT_SINCE)).await,
@@ -112,11 +104,9 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
     })?;
     let members = cluster.members();
     let coverage = cluster.coverage(&ignored);
-    let out = if is_json {
-        print::json(members, &troubles, &coverage)
-    } else {
-        print::text(members, &troubles, &coverage, with_evidence)
-    };
-    write_out(out.as_bytes());
+    write_out(match is_json {
+        true => print::json(members, &troubles, &coverage),
+        false => print::text(members, &troubles, &coverage, with_evidence),
+    });
     Ok(troubles)
 }

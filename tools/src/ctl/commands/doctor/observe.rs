@@ -12,7 +12,7 @@ use server_base::admin_api::gravenpb::MemberReport;
 use tonic::{Code, Status};
 
 use super::super::learners::allow_learner;
-use super::probe::is_about_permission;
+use super::probe::{is_about_permission, within};
 use crate::cli::Mode;
 use crate::ctl::client::Client;
 use crate::ctl::dial::Connection;
@@ -29,16 +29,12 @@ impl<'a> ClientPorts<'a> {
         client: &Client,
         endpoints: Vec<&'a str>,
         members: &'a [MemberReport],
-        timeout: Duration,
     ) -> ClientPorts<'a> {
         let members: Vec<_> = members.iter().filter(|member| member.facts.is_some()).collect();
         let urls =
             members.iter().flat_map(|member| &member.client_urls).filter(|url| url.starts_with("http"));
         let addresses: BTreeSet<&str> = urls.map(String::as_str).chain(endpoints).collect();
-        let open = addresses.iter().map(|address| async move {
-            let client = client.to_endpoint(address).map_err(|_| "it is not a valid endpoint")?;
-            MemberConnection::open(client, timeout).await
-        });
+        let open = addresses.iter().map(|address| MemberConnection::open(client.to_endpoint(address)));
         let connections = join_all(open).await;
         ClientPorts { members, by_address: addresses.into_iter().zip(connections).collect() }
     }
@@ -93,7 +89,6 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(200);
 pub(super) struct MemberConnection {
     client: Client,
     connection: Connection,
-    timeout: Duration,
     /// Of the last call that the member rejected.
     code: Cell<Option<Code>>,
     /// Of the first response.
@@ -101,23 +96,19 @@ pub(super) struct MemberConnection {
 }
 
 impl MemberConnection {
-    pub(super) async fn open(client: Client, timeout: Duration) -> Result<MemberConnection, String> {
+    pub(super) async fn open(client: Client) -> Result<MemberConnection, String> {
         let connection = client.dial().await?;
         let (code, header) = Default::default();
-        let mut opened = MemberConnection { client, connection, timeout, code, header };
+        let mut opened = MemberConnection { client, connection, code, header };
         opened.header = opened.status().await?.header.unwrap_or_default();
         Ok(opened)
     }
 
     async fn call<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, String> {
-        match tokio::time::timeout(self.timeout, call).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(status)) => {
-                self.code.set(Some(status.code()));
-                Err(self.connection.rejection().unwrap_or_else(|| status.message().to_owned()))
-            }
-            Err(_) => Err(format!("no response within {:?}", self.timeout)),
-        }
+        within(self.client.settings.command_timeout, call).await?.map_err(|status| {
+            self.code.set(Some(status.code()));
+            self.connection.rejection().unwrap_or_else(|| status.message().to_owned())
+        })
     }
 
     async fn status(&self) -> Result<StatusResponse, String> {

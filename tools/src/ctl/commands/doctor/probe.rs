@@ -26,10 +26,10 @@ use server_base::admin_api::gravenpb::{
 use tokio::io::AsyncReadExt;
 use tokio_rustls::TlsConnector;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::cli::Exit;
-use crate::ctl::client::{CallError, Client};
+use crate::ctl::client::{CallError, Client, Service};
 
 const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
 
@@ -74,8 +74,6 @@ pub(super) struct Probe {
     pub(super) client: Client,
     /// Of each request.
     timeout: Duration,
-    /// Replaces `timeout` for a slow member.
-    long_timeout: Duration,
     login_error: Option<String>,
     /// The previous reading of the metrics, with the commit index.
     earlier: Option<(Instant, Scrape, u64)>,
@@ -87,10 +85,18 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    pub(super) fn new(client: Client, timeout: Duration) -> Probe {
-        let (view, long_timeout) = (Err("not asked".to_owned()), timeout.saturating_mul(3));
+    pub(super) fn new(client: &Client, address: &str) -> Probe {
+        let (view, timeout) = (Err("not asked".to_owned()), client.settings.command_timeout);
         let (login_error, earlier, earlier_term, diagnosis) = Default::default();
-        Probe { client, timeout, long_timeout, login_error, earlier, earlier_term, view, diagnosis }
+        Probe {
+            client: client.to_endpoint(address),
+            timeout,
+            login_error,
+            earlier,
+            earlier_term,
+            view,
+            diagnosis,
+        }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -103,7 +109,7 @@ impl Probe {
         if !self.client.has_password() || self.client.dial().await.is_err() {
             return Ok(());
         }
-        self.login_error = match self.within(self.client.log_in(None)).await {
+        self.login_error = match within(self.timeout, self.client.log_in(None)).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) if error.has_message(WRONG_PASSWORD) => return Err(Exit::error(error)),
             Ok(Err(error)) => Some(format!("the login failed: {error}")),
@@ -126,7 +132,7 @@ impl Probe {
         let (mut examined, status) = join(self.diagnose(channel), self.status(channel)).await;
         // A member that is short of CPU time still responds to cheap requests. It is not down, so it gets more time.
         if examined.is_err() && status.is_ok() {
-            self.timeout = self.long_timeout;
+            self.timeout = self.client.settings.command_timeout.saturating_mul(3);
             examined = self.diagnose(channel).await;
         }
         let rejection = match examined? {
@@ -154,19 +160,22 @@ impl Probe {
         Ok(View { limit: Some(Endpoint::Restricted { error }), ..view })
     }
 
-    async fn within<T>(&self, work: impl Future<Output = T>) -> Result<T, String> {
-        tokio::time::timeout(self.timeout, work)
-            .await
-            .map_err(|_| format!("no response within {:?}", self.timeout))
+    /// The outer error is the timeout.
+    async fn send<S: Service, M, T>(
+        &self,
+        channel: &Channel,
+        method: impl AsyncFn(&mut S, Request<M>) -> Result<Response<T>, Status>,
+        message: M,
+    ) -> Result<Result<T, Status>, String> {
+        within(self.timeout, self.client.send(channel, method, message)).await
     }
 
     async fn get(&self, path: &str) -> Result<Page, String> {
-        self.within(http_get(&self.client, path)).await?.map_err(|error| error.to_string())
+        within(self.timeout, http_get(&self.client, path)).await?.map_err(|error| error.to_string())
     }
 
     async fn diagnose(&self, channel: &Channel) -> Result<Result<View, Status>, String> {
-        let response =
-            self.within(self.client.send(channel, DoctorClient::examine, DiagnoseRequest {})).await?;
+        let response = self.send(channel, DoctorClient::examine, DiagnoseRequest {}).await?;
         Ok(response.map(|ExamineResponse { diagnosis, details }| {
             let mut response = diagnosis.unwrap_or_default();
             response.members.iter_mut().for_each(diagnosis::read_previous_report);
@@ -177,8 +186,8 @@ impl Probe {
     }
 
     async fn receives_snapshot(&self, channel: &Channel) -> bool {
-        let status = self.client.send(channel, ReplicaClient::status, ReplicaStatusRequest {});
-        matches!(self.within(status).await, Ok(Ok(status)) if status.receives_snapshot)
+        let status = self.send(channel, ReplicaClient::status, ReplicaStatusRequest {}).await;
+        matches!(status, Ok(Ok(status)) if status.receives_snapshot)
     }
 
     /// A learner of etcd does not list the members.
@@ -186,11 +195,9 @@ impl Probe {
         &self,
         channel: &Channel,
     ) -> Result<Result<(StatusResponse, Vec<Member>), Status>, String> {
-        let status =
-            self.within(self.client.send(channel, MaintenanceClient::status, StatusRequest {})).await?;
-        let list =
-            self.client.send(channel, ClusterClient::member_list, MemberListRequest { linearizable: false });
-        let members = self.within(list).await.ok().and_then(Result::ok).unwrap_or_default().members;
+        let status = self.send(channel, MaintenanceClient::status, StatusRequest {}).await?;
+        let list = self.send(channel, ClusterClient::member_list, MemberListRequest { linearizable: false });
+        let members = list.await.ok().and_then(Result::ok).unwrap_or_default().members;
         Ok(status.map(|status| (status, members)))
     }
 
@@ -258,9 +265,8 @@ impl Probe {
 
     pub(super) async fn records(&self, since: Duration) -> Result<Vec<RecordedMember>, String> {
         let connection = self.client.dial().await?;
-        let read =
-            self.client.send(&connection.channel, RecorderClient::read, diagnosis::record_request(since));
-        Ok(self.within(read).await?.map_err(|status| status.message().to_owned())?.members)
+        let read = self.send(&connection.channel, RecorderClient::read, diagnosis::record_request(since));
+        Ok(read.await?.map_err(|status| status.message().to_owned())?.members)
     }
 
     /// Whether the metrics show that there have never been users.
@@ -273,7 +279,7 @@ impl Probe {
         let (key, range_end) = ("/registry/".into(), "/registry0".into());
         let count =
             RangeRequest { key, range_end, count_only: true, serializable: true, ..RangeRequest::default() };
-        let response = self.within(self.client.send(&connection.channel, KvClient::range, count)).await;
+        let response = self.send(&connection.channel, KvClient::range, count).await;
         matches!(response, Ok(Ok(response)) if response.count > 0)
     }
 
@@ -288,6 +294,10 @@ impl Probe {
         let serves_v2 = self.get("/v2/stats/self").await.is_ok();
         Some(EtcdSettings { member_id: view.member_id, command_line, serves_v2 })
     }
+}
+
+pub(super) async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Result<T, String> {
+    tokio::time::timeout(timeout, work).await.map_err(|_| format!("no response within {timeout:?}"))
 }
 
 /// etcd has several codes for a missing login.
@@ -371,6 +381,5 @@ async fn connect(client: &Client, address: &Address) -> Result<Box<dyn Stream>, 
     let Some(config) = dialer.tls(address, address)? else { return Ok(stream) };
     let mut config = Arc::unwrap_or_clone(config);
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let name = net::tls::server_name(dialer.server_name.as_deref().unwrap_or_else(|| address.server_name()));
-    Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?))
+    Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(dialer.server_name(address), stream).await?))
 }

@@ -23,10 +23,8 @@ pub(super) struct Survey {
 impl Survey {
     /// Asks concurrently, so that a dead endpoint delays no other.
     /// If a member reports only totals, all are asked again after `sample`.
-    pub(super) async fn run(client: &Client, timeout: Duration, sample: Duration) -> Result<Survey, Exit> {
-        let probe = |client: &Client, address: &String| Ok(Probe::new(client.to_endpoint(address)?, timeout));
-        let mut probes: Vec<Probe> =
-            client.endpoints().iter().map(|address| probe(client, address)).collect::<Result<_, Exit>>()?;
+    pub(super) async fn run(client: &Client, sample: Duration) -> Result<Survey, Exit> {
+        let mut probes = Vec::from_iter(client.endpoints().iter().map(|address| Probe::new(client, address)));
         let first = probes.iter_mut().map(|probe| async move {
             probe.log_in().await?;
             probe.ask().await;
@@ -40,8 +38,8 @@ impl Survey {
         let members = survey.members();
         let urls =
             members.iter().filter(|member| member.facts.is_none()).flat_map(|member| &member.client_urls);
-        let listed = urls.filter(|url| survey.probe_at(url).is_none()).map(|url| probe(logged_in, url));
-        let mut listed: Vec<Probe> = listed.collect::<Result<_, Exit>>()?;
+        let listed = urls.filter(|url| survey.probe_at(url).is_none()).map(|url| Probe::new(logged_in, url));
+        let mut listed: Vec<Probe> = listed.collect();
         join_all(listed.iter_mut().map(Probe::ask)).await;
         survey.probes.extend(listed);
 

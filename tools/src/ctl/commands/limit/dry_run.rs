@@ -12,8 +12,8 @@ use server_base::admin_api::gravenpb::limits_client::LimitsClient;
 
 use super::{explain, rows};
 use crate::cli::table::{align, count};
-use crate::cli::{Exit, printable, write_out};
-use crate::ctl::client::{CallError, Client, Retry};
+use crate::cli::{Exit, printable, write_line};
+use crate::ctl::client::{CallError, Retry};
 use crate::ctl::commands::member;
 use crate::ctl::session::Session;
 
@@ -60,8 +60,7 @@ pub(super) fn run(session: &Session, request: pb::SetLimitRequest, is_json: bool
         risk: printable(first.risk.trim_start_matches("graven: ")),
         missing,
     };
-    let text = if is_json { report.json().to_string() } else { report.lines().join("\n") };
-    write_out(format!("{text}\n").as_bytes());
+    write_line(if is_json { report.json().to_string() } else { report.lines().join("\n") });
     Ok(())
 }
 
@@ -75,34 +74,32 @@ struct Responses {
 /// Asks the given endpoints, and then the remaining members at their first client URL, which may be unreachable from
 /// here.
 fn ask_all(session: &Session, request: &pb::DryRunLimitRequest) -> Result<Responses, Exit> {
-    let ask_each = |endpoints: Vec<&String>| -> Result<Vec<_>, Exit> {
-        let clients = endpoints.into_iter().map(|endpoint| session.client.to_endpoint(endpoint));
-        let (clients, deadline) = (clients.collect::<Result<Vec<_>, _>>()?, session.deadline());
-        let ask = async |client: &Client| {
+    let ask_each = |endpoints: Vec<&String>| {
+        let deadline = session.deadline();
+        let ask = async |endpoint: &String| {
+            let client = session.client.to_endpoint(endpoint);
             let response = client.unary(Retry::Yes, deadline, LimitsClient::dry_run, request).await?;
-            Ok((response.header.unwrap_or_default().member_id, response.steps))
+            Ok::<_, CallError>((response.header.unwrap_or_default().member_id, response.steps))
         };
-        Ok(session.run(join_all(clients.iter().map(ask))))
+        session.run(join_all(endpoints.into_iter().map(ask)))
     };
     let members =
         member::fetch_list(session, false).map_err(|failure| Exit::error(printable(failure.to_string())))?;
     let mut received: BTreeMap<_, _> =
-        ask_each(session.client.endpoints().iter().collect())?.into_iter().flatten().collect();
+        ask_each(session.client.endpoints().iter().collect()).into_iter().flatten().collect();
     // A member without a client URL has never served a request.
     let others = members.members.iter().filter(|member| !received.contains_key(&member.id));
     let (others, urls): (Vec<_>, Vec<_>) =
         others.filter_map(|member| Some((member, member.client_urls.first()?))).unzip();
     let mut missing = Vec::new();
-    for (member, response) in others.into_iter().zip(ask_each(urls)?) {
+    for (member, response) in others.into_iter().zip(ask_each(urls)) {
         let reason = match response {
             Ok((id, steps)) if id == member.id => {
                 received.insert(id, steps);
                 continue;
             }
             Ok(_) => "its client URL leads to another member".to_owned(),
-            Err(CallError::Status(status)) if status.code == tonic::Code::Unimplemented => {
-                "it is etcd".to_owned()
-            }
+            Err(failure) if failure.has_code(tonic::Code::Unimplemented) => "it is etcd".to_owned(),
             Err(failure) => printable(failure.to_string()),
         };
         missing.push((printable(&member.name), reason));

@@ -14,7 +14,9 @@ use server_base::admin_api::gravenpb::limits_client::LimitsClient;
 use server_base::admin_api::gravenpb::{self as pb};
 
 use super::du;
-use crate::cli::{Action, Command, Exit, Flag, Flags, Group, Invocation, Kind, note, printable, write_out};
+use crate::cli::{
+    Command, Exit, Flag, Flags, Invocation, Kind, note, printable, switch, text_flag, write_line,
+};
 use crate::ctl::client::{CallError, Client, Deadline, Retry};
 use crate::ctl::session::Session;
 
@@ -24,16 +26,14 @@ const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(super) static LIMIT: Command = Command {
     usage: "limit",
     short: "Limits the space and the rates of prefixes and clients",
-    group: Some(Group::ClusterMaintenance),
     subcommands: &[&SET, &LIST, &REMOVE],
     ..Command::EMPTY
 };
 
-const CLIENT: Flag = Flag::new("client", Kind::Text(""), "a user or certificate name instead of a prefix");
+const CLIENT: Flag = text_flag("client", "a user or certificate name instead of a prefix");
 const DEPTH: Flag = Flag::new("depth", Kind::Uint(1), "levels below the prefix that make a child, up to 16");
-const EACH: Flag =
-    Flag::new("each", Kind::Text(""), "child or key: each of them by itself, not the whole prefix");
-const EXACT: Flag = Flag::new("exact", Kind::Bool(false), "one key instead of a prefix");
+const EACH: Flag = text_flag("each", "child or key: each of them by itself, not the whole prefix");
+const EXACT: Flag = switch("exact", "one key instead of a prefix");
 
 static SET: Command = Command {
     usage: "set [prefix]",
@@ -51,22 +51,21 @@ With --dry-run, nothing changes: the command estimates from the last minute of a
   {ctl} limit set /registry/configmaps/ --each child --bytes 50MB --keys 2000 --yes
   {ctl} limit set --client reports --read-bytes 5MB",
     flags: &[
-        Flag::new("bytes", Kind::Text(""), "bytes of the keys that exist and their values"),
+        text_flag("bytes", "bytes of the keys that exist and their values"),
         CLIENT,
         DEPTH,
-        Flag::new("dry-run", Kind::Bool(false), "only show who would be rejected or delayed"),
+        switch("dry-run", "only show who would be rejected or delayed"),
         EACH,
         EXACT,
-        Flag::new("for", Kind::Text(""), "time after which the bounds expire, such as 30m or 1h"),
-        Flag::new("keys", Kind::Text(""), "number of keys"),
-        Flag::new("read-bytes", Kind::Text(""), "bytes read a second"),
+        text_flag("for", "time after which the bounds expire, such as 30m or 1h"),
+        text_flag("keys", "number of keys"),
+        text_flag("read-bytes", "bytes read a second"),
         du::SEPARATOR,
-        Flag::new("write-bytes", Kind::Text(""), "bytes written a second"),
-        Flag::new("writes", Kind::Text(""), "keys written a second"),
-        Flag::new("yes", Kind::Bool(false), "confirm a limit that can stop Kubernetes"),
+        text_flag("write-bytes", "bytes written a second"),
+        text_flag("writes", "keys written a second"),
+        switch("yes", "confirm a limit that can stop Kubernetes"),
     ],
-    action: Action::Run(set),
-    ..Command::EMPTY
+    ..Command::running(set)
 };
 
 static LIST: Command = Command::without_arguments(
@@ -80,8 +79,7 @@ static REMOVE: Command = Command {
     short: "Removes all bounds of a target",
     examples: "  {ctl} limit remove /registry/configmaps/ --each child\n  {ctl} limit remove a33a819fe68e",
     flags: &[CLIENT, DEPTH, EACH, EXACT, du::SEPARATOR],
-    action: Action::Run(remove),
-    ..Command::EMPTY
+    ..Command::running(remove)
 };
 
 fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -93,7 +91,7 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let seconds = expiry_seconds(&invocation.flags)?;
     let is_dry_run = invocation.flags.bool("dry-run");
     let session = Session::open(&mut invocation)?;
-    let is_json = du::is_json(&session)?;
+    let is_json = session.style.format.is_json()?;
     if is_dry_run {
         return dry_run::run(&session, request, is_json);
     }
@@ -106,15 +104,13 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     };
     let response = response.map_err(explain)?;
     let request = pb::LimitExpiriesRequest { linearizable: true };
-    match session.run(fetch_expiries(&session.client, request, session.deadline())) {
-        Ok(expiries) => print(&rows(response.limit.as_slice(), &expiries), is_json),
-        Err(failure) => {
-            print(&rows(response.limit.as_slice(), &[]), is_json);
-            note(&format!(
-                "the limit is set, but its expiry could not be read: {}",
-                printable(failure.to_string())
-            ));
-        }
+    let expiries = session.run(fetch_expiries(&session.client, request, session.deadline()));
+    print(&rows(response.limit.as_slice(), expiries.as_deref().unwrap_or_default()), is_json);
+    if let Err(failure) = expiries {
+        note(&format!(
+            "the limit is set, but its expiry could not be read: {}",
+            printable(failure.to_string())
+        ));
     }
     if response.accepts_unnamed_clients {
         note(
@@ -129,7 +125,7 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
-    let is_json = du::is_json(&session)?;
+    let is_json = session.style.format.is_json()?;
     print(&session.run(fetch(&session.client, session.deadline())).map_err(explain)?, is_json);
     Ok(())
 }
@@ -137,7 +133,7 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let target = target(&invocation)?;
     let session = Session::open(&mut invocation)?;
-    let is_json = du::is_json(&session)?;
+    let is_json = session.style.format.is_json()?;
     let may_be_id = target.scope() == Scope::Prefix
         && target.name.len() == ID_DIGITS
         && target.name.iter().all(u8::is_ascii_hexdigit);
@@ -155,7 +151,7 @@ fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             return Err(unknown());
         }
     }
-    write_out(if is_json { b"{\"removed\":true}\n" } else { b"Limit removed\n" });
+    write_line(if is_json { "{\"removed\":true}" } else { "Limit removed" });
     Ok(())
 }
 
@@ -235,10 +231,8 @@ fn bounds(flags: &Flags) -> Result<Vec<pb::LimitBound>, Exit> {
     for measure in [Measure::Bytes, Measure::Keys, Measure::Writes, Measure::WriteBytes, Measure::ReadBytes] {
         let name = rows::amount_flag(measure);
         if flags.is_changed(name) {
-            bounds.push(pb::LimitBound {
-                measure: measure.into(),
-                max: rows::parse_amount(measure, flags.text(name))?,
-            });
+            let max = rows::parse_amount(measure, flags.text(name))?;
+            bounds.push(pb::LimitBound { measure: measure.into(), max });
         }
     }
     if bounds.is_empty() {
@@ -248,22 +242,20 @@ fn bounds(flags: &Flags) -> Result<Vec<pb::LimitBound>, Exit> {
 }
 
 fn print(rows: &[Row], is_json: bool) {
-    let text = match rows {
-        _ if is_json => json!({ "limits": rows }).to_string(),
-        [] => "No limit is set.".to_owned(),
-        _ => table(rows).join("\n"),
-    };
-    write_out(format!("{text}\n").as_bytes());
+    match rows {
+        _ if is_json => write_line(json!({ "limits": rows })),
+        [] => write_line("No limit is set."),
+        _ => write_line(table(rows).join("\n")),
+    }
 }
 
 fn explain(failure: CallError) -> Exit {
-    let CallError::Status(status) = &failure else { return Exit::error(printable(failure.to_string())) };
-    match (status.code, status.message.strip_prefix("graven: ").map(printable)) {
-        (tonic::Code::Unimplemented, _) => Exit::error("the server has no limits: it is etcd or a proxy"),
+    let CallError::Status(status) = &failure else { return failure.into() };
+    match (status.code(), status.message().strip_prefix("graven: ").map(printable)) {
         (tonic::Code::FailedPrecondition, Some(reason)) => {
             Exit::error(format!("{reason}. Add --yes to set it anyway"))
         }
         (tonic::Code::InvalidArgument, Some(reason)) => Exit::bad_args(reason),
-        _ => Exit::error(printable(failure.to_string())),
+        _ => Exit::error(failure.explain("has no limits")),
     }
 }

@@ -5,7 +5,6 @@ mod show;
 
 use std::io;
 use std::io::{IsTerminal, Read, Write};
-use std::rc::Rc;
 use std::time::Duration;
 
 use report::{Query, Report};
@@ -20,7 +19,7 @@ use tokio::sync::mpsc;
 
 use super::{du, member};
 use crate::cli::{
-    Action, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind, printable, write_err, write_out,
+    Code, Command, Exit, Flag, Flags, Invocation, Kind, printable, switch, write_err, write_line, write_out,
 };
 use crate::ctl::client::Client;
 use crate::ctl::session::Session;
@@ -34,10 +33,9 @@ Each member counts the requests that it receives, and the endpoints are added up
 In a terminal the screen is live. Otherwise, and with -w json, one report is printed.
 ",
     examples: "  {ctl} top --cluster\n  {ctl} top /registry/ --depth 1 --window 30m -w json",
-    group: Some(Group::ClusterMaintenance),
     flags: &[
-        Flag::new("cluster", Kind::Bool(false), "use all members of the cluster"),
-        Flag::new("connections", Kind::Bool(false), "show each connection instead of each client"),
+        switch("cluster", "use all members of the cluster"),
+        switch("connections", "show each connection instead of each client"),
         Flag::with_short(
             "count",
             'n',
@@ -55,8 +53,7 @@ In a terminal the screen is live. Otherwise, and with -w json, one report is pri
             "time over which prefixes are averaged, up to 1h",
         ),
     ],
-    action: Action::Run(top),
-    ..Command::EMPTY
+    ..Command::running(top)
 };
 
 /// On the live screen, the first letter selects the order.
@@ -73,7 +70,7 @@ const LIVE_LIMIT: u32 = 50;
 
 /// The members to ask.
 struct Members {
-    clients: Vec<Rc<Client>>,
+    clients: Vec<Client>,
     /// The learners that `--cluster` has added. Their failures do not change the exit code.
     optional_endpoints: Vec<String>,
     /// How many the cluster has, if known.
@@ -84,9 +81,9 @@ fn top(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mut query = query(&invocation)?;
     let interval = duration(&invocation.flags, "interval", MIN_INTERVAL)?;
     let session = Session::open(&mut invocation)?;
-    let (is_json, flags) = (du::is_json(&session)?, &invocation.flags);
+    let (is_json, flags) = (session.style.format.is_json()?, &invocation.flags);
     let members = members(&session, flags.bool("cluster"))?;
-    session.run(tokio::task::LocalSet::new().run_until(async {
+    session.run(async {
         let first = Report::fetch(&members, &query, session.deadline()).await;
         if !is_json && !flags.is_changed("count") && first.has_data() && Terminal::is_available() {
             if !flags.is_changed("limit") {
@@ -99,18 +96,18 @@ fn top(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             let text =
                 if is_json { json!(report).to_string() } else { show::lines(&report, None).join("\n") };
             if report.has_data() {
-                write_out(format!("{text}\n").as_bytes());
+                write_line(text);
             }
             report.failures().for_each(|failure| write_err(&format!("Error: {failure}\n")));
             if number == flags.uint("count") {
                 break;
             }
             tokio::time::sleep(interval).await;
-            write_out(if is_json { b"" } else { b"\n" });
+            write_out(if is_json { "" } else { "\n" });
             report = Report::fetch(&members, &query, session.deadline()).await;
         }
         if report.has_failed() { Err(Exit::silent(Code::Error)) } else { Ok(()) }
-    }))
+    })
 }
 
 async fn live(
@@ -190,11 +187,10 @@ fn members(session: &Session, use_cluster: bool) -> Result<Members, Exit> {
         Some(members) => members.iter().filter_map(|member| member.client_urls.first()).collect(),
         None => Vec::from_iter(client.endpoints()),
     };
-    let clients = clients.into_iter().map(|endpoint| client.to_endpoint(endpoint).map(Rc::new));
     let learners = members.iter().flatten().filter(|member| use_cluster && member.is_learner);
     Ok(Members {
         optional_endpoints: learners.filter_map(|member| member.client_urls.first().cloned()).collect(),
-        clients: clients.collect::<Result<_, _>>()?,
+        clients: clients.into_iter().map(|endpoint| client.to_endpoint(endpoint)).collect(),
         in_cluster: members.map(|members| members.len()),
     })
 }
@@ -268,7 +264,7 @@ impl Terminal {
             screen += &format!("\x1b[{};1H\x1b[K\x1b[{style}m{line}\x1b[0m", row + 1);
             is_heading = line.is_empty();
         }
-        write_out(screen.as_bytes());
+        write_out(screen);
     }
 }
 

@@ -1,16 +1,16 @@
 //! Asks the members, and adds up their responses. All text in a report is escaped.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::future::join_all;
 use serde::Serialize;
 use server_base::admin_api::gravenpb::clients_request::Order;
 use server_base::admin_api::gravenpb::usage_client::UsageClient;
 use server_base::admin_api::gravenpb::{self as pb};
 
-use super::super::du::explain;
+use super::super::du::LACK;
 use super::Members;
 use crate::cli::printable;
 use crate::ctl::client::{CallError, Client, Deadline, Retry};
@@ -105,23 +105,20 @@ type Responses =
     (pb::TrafficResponse, Option<pb::ClientsResponse>, pb::SlowRequestsResponse, Vec<limit::Row>);
 
 impl Report {
-    /// Asks all members at once. Call it within a `LocalSet`.
+    /// Asks all members at once.
     pub(super) async fn fetch(members: &Members, query: &Query, deadline: Deadline) -> Report {
-        let mut running = tokio::task::JoinSet::new();
-        for (number, client) in members.clients.iter().map(Rc::clone).enumerate() {
-            // A row that is large in the sum may be below the limit on one member.
-            let query =
-                Query { limit: (query.limit * members.clients.len() as u32).min(MAX_LIMIT), ..query.clone() };
-            running.spawn_local(async move { (number, ask(&client, query, deadline).await) });
-        }
+        // A row that is large in the sum may be below the limit on one member.
+        let limit = (query.limit * members.clients.len() as u32).min(MAX_LIMIT);
+        let all =
+            members.clients.iter().map(|client| ask(client, Query { limit, ..query.clone() }, deadline));
         let mut report = Report { members_in_cluster: members.in_cluster, ..Report::default() };
         let (mut prefixes, mut clients, mut asked) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-        for (number, responses) in BTreeMap::from_iter(running.join_all().await) {
-            let address = &members.clients[number].endpoints()[0];
+        for (client, responses) in members.clients.iter().zip(join_all(all).await) {
+            let address = &client.endpoints()[0];
             let endpoint = printable(address);
             report.endpoints.push(Endpoint {
                 endpoint: endpoint.clone(),
-                error: responses.as_ref().err().map(explain),
+                error: responses.as_ref().err().map(|failure| failure.explain(LACK)),
                 is_optional: members.optional_endpoints.contains(address),
             });
             let Ok((traffic, of_clients, slow, limits)) = responses else { continue };
@@ -182,7 +179,7 @@ async fn ask(client: &Client, query: Query, deadline: Deadline) -> Result<Respon
     let traffic = client.unary(Retry::Yes, deadline, UsageClient::traffic, &traffic).await?;
     let request = pb::ClientsRequest { order: order.into(), limit, by_connection };
     let clients = match client.unary(Retry::Yes, deadline, UsageClient::clients, &request).await {
-        Err(CallError::Status(status)) if status.code == tonic::Code::PermissionDenied => None,
+        Err(failure) if failure.has_code(tonic::Code::PermissionDenied) => None,
         response => Some(response?),
     };
     let request = pb::SlowRequestsRequest { limit };

@@ -15,7 +15,6 @@ use api::mvccpb::KeyValue;
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use prost::Message as _;
-use tonic::transport::Channel;
 
 use super::super::history::{Events, Prefix, Replayed, retry_rate_limited};
 use super::pages::Pages;
@@ -58,14 +57,8 @@ pub(super) fn apply(
     rules: Rules<'_>,
     report: &mut Report,
 ) -> Result<Option<i64>, Exit> {
-    let mut writer = Writer {
-        prefix,
-        rules,
-        report,
-        own: Vec::new(),
-        left_out: std::mem::take(&mut plan.left_out),
-        found_done: HashMap::new(),
-    };
+    let left_out = std::mem::take(&mut plan.left_out);
+    let mut writer = Writer { prefix, rules, report, own: Vec::new(), left_out, found_done: HashMap::new() };
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for done in 0..plan.steps {
         let step = plan.next_step()?;
@@ -87,7 +80,7 @@ pub(super) fn apply(
 impl Writer<'_> {
     /// Writes the steps concurrently, and then repeats those that failed, one by one.
     fn write(&mut self, steps: &[Step]) -> Result<(), Exit> {
-        let responses = send_all(self.prefix, steps.iter().map(guarded).collect());
+        let responses = send_all(self.prefix, &Vec::from_iter(steps.iter().map(guarded)));
         // Report all written keys first, because a repeated step may end the run.
         let (mut revisions, mut failed) = (Vec::new(), Vec::new());
         for (step, response) in steps.iter().zip(responses) {
@@ -226,14 +219,9 @@ pub(super) fn guarded(step: &Step) -> pb::TxnRequest {
         }
         None => Request::RequestDeleteRange(pb::DeleteRangeRequest { key: key(), ..Default::default() }),
     };
-    pb::TxnRequest {
-        compare: vec![has_revision(key(), step.guard)],
-        success: vec![operation(write)],
-        failure: vec![operation(Request::RequestRange(pb::RangeRequest {
-            key: key(),
-            ..Default::default()
-        }))],
-    }
+    let read = Request::RequestRange(pb::RangeRequest { key: key(), ..Default::default() });
+    let compare = vec![has_revision(key(), step.guard)];
+    pb::TxnRequest { compare, success: vec![operation(write)], failure: vec![operation(read)] }
 }
 
 /// A missing key has mod revision 0.
@@ -257,10 +245,9 @@ fn operation(request: Request) -> pb::RequestOp {
 }
 
 /// Tries each request once, concurrently. `None` is a failure, whose outcome may be unknown.
-pub(super) fn send_all(prefix: &Prefix<'_>, requests: Vec<pb::TxnRequest>) -> Vec<Option<pb::TxnResponse>> {
+pub(super) fn send_all(prefix: &Prefix<'_>, requests: &[pb::TxnRequest]) -> Vec<Option<pb::TxnResponse>> {
     let session = prefix.session;
-    let txn = |mut kv: KvClient<Channel>, request| async move { kv.txn(request).await };
-    session.run(try_concurrently(&session.client, session.deadline(), requests, txn))
+    session.run(try_concurrently(&session.client, session.deadline(), KvClient::txn, requests))
 }
 
 pub(super) fn send(prefix: &Prefix<'_>, request: &pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {

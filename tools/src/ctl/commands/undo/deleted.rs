@@ -8,15 +8,14 @@ use server_base::kubernetes::{Deletion, Found};
 use super::objects::{self, REGISTRY_PREFIX};
 use super::rerun::quote;
 use super::search::{Search, check_backup_flags};
-use super::{HISTORY, NO_BACKUP};
+use super::{NO_BACKUP, exit_for};
 use crate::cli::{
-    Action, Code, Command, Exit, Flag, Group, Invocation, Kind, Progress, backup_flags, note, printable,
+    Code, Command, Exit, Flag, Format, Invocation, Kind, Progress, backup_flags, note, printable, switch,
     write_out,
 };
 use crate::ctl::commands::backup_log;
 use crate::ctl::commands::changes::Since;
 use crate::ctl::commands::history::Prefix;
-use crate::ctl::print::Format;
 use crate::ctl::range::Extent;
 use crate::ctl::session::Session;
 
@@ -31,20 +30,18 @@ The exit code is 7 if a part of the period of --since is compacted, and not in t
 ",
     examples: "  {ctl} deleted
   {ctl} deleted /registry/ --since 6h",
-    group: Some(Group::KeyValue),
     flags: &[
         Flag::new("since", Kind::Text("1h"), "A revision, a time such as 2026-01-31T14:05:00Z, or a duration"),
-        Flag::new("all", Kind::Bool(false), "List every deletion, not only 50"),
+        switch("all", "List every deletion, not only 50"),
         REGISTRY_PREFIX,
         backup_flags::URL,
         backup_flags::KEY_FILE,
         backup_flags::CA_FILE,
-        HISTORY,
+        backup_flags::HISTORY,
         NO_BACKUP,
     ],
     usage_error: Code::BadArgs,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 const LISTED: usize = 50;
@@ -93,17 +90,17 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         }
         _ => as_text(deletions, if lists_all { usize::MAX } else { LISTED }, &prefix),
     };
-    write_out(text.as_bytes());
+    write_out(text);
     let counts = Vec::from_iter(routine.iter().map(|(kind, count)| format!("{count} {}", printable(kind))));
     let (total, kinds) = (routine.values().sum::<u64>(), counts.join(", "));
     let line = format!("Left out {total} routine deletions: {kinds}. `changes` lists them.");
     match format {
         _ if counts.is_empty() => {}
         Format::Json => note(&line),
-        _ => write_out(format!("{line}\n").as_bytes()),
+        _ => write_out(format!("{line}\n")),
     }
     // etcd has no times, so the default period is all that it still has.
-    if is_complete || (is_etcd && !has_since) { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
+    exit_for(is_complete || (is_etcd && !has_since))
 }
 
 fn as_text(mut deletions: Vec<Deletion>, listed: usize, prefix: &[u8]) -> String {

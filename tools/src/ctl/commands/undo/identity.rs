@@ -9,7 +9,7 @@ use std::str::FromStr;
 use api::etcdserverpb as pb;
 use prost::Message as _;
 
-use super::super::history::{COMPACTED, Prefix};
+use super::super::history::Prefix;
 use super::pages::Pages;
 use super::plan::fingerprint;
 use super::source::members;
@@ -96,13 +96,6 @@ impl fmt::Display for Identity {
             .map_while(|hash| hash)
             .try_for_each(|hash| write!(f, "-{hash:08x}"))
     }
-}
-
-/// Whether the cluster's history no longer has this revision.
-pub(super) fn is_compacted(prefix: &Prefix<'_>, revision: i64) -> bool {
-    let request =
-        pb::RangeRequest { key: prefix.key.clone(), revision, count_only: true, ..Default::default() };
-    prefix.range(&request).is_err_and(|failure| failure.has_message(COMPACTED))
 }
 
 fn hash_member(mut member: pb::Member) -> u64 {

@@ -44,16 +44,13 @@ use source::{Origin, Source};
 use super::backup_log;
 use super::history::Prefix;
 use crate::cli::backup_flags::{self, bad_flag};
-use crate::cli::{Action, Code, Command, Exit, Flag, Flags, Group, Invocation, Kind, note, printable};
+use crate::cli::{
+    Code, Command, Exit, Flag, Flags, Invocation, Kind, duration, note, printable, switch, text_flag,
+};
 use crate::ctl::range::Extent;
 use crate::ctl::session::Session;
 
-const HISTORY: Flag = Flag::new("history", Kind::Text(""), "The history of the backup, if it has several");
-const NO_BACKUP: Flag = Flag::new(
-    "no-backup",
-    Kind::Bool(false),
-    "Do not read the members' backup where the history is compacted",
-);
+const NO_BACKUP: Flag = switch("no-backup", "Do not read the members' backup where the history is compacted");
 
 pub(super) static UNDO: Command = Command {
     usage: "undo [prefix] (--to-revision <n> | --to-time <time> | --namespace <name> | --deletion <id>) [options]",
@@ -77,43 +74,41 @@ The exit code is 7 if keys are lost, unchecked, skipped by --yes, or deleted aga
   {ctl} undo /config/ --to-time 2026-01-31T14:05:00Z --backup-url s3://backups/graven
   {ctl} undo /config/limits --exact --to-revision 48211
   {ctl} undo --namespace shop --exclude jobs/migrate",
-    group: Some(Group::KeyValue),
     flags: &[
         Flag::new("to-revision", Kind::Int(0), "Return to the state at this revision"),
-        Flag::new("to-time", Kind::Text(""), "Return to the state at this time, such as 2026-01-31T14:05:00Z"),
-        Flag::new("exact", Kind::Bool(false), "Take the argument as one key, not as a prefix"),
+        text_flag("to-time", "Return to the state at this time, such as 2026-01-31T14:05:00Z"),
+        switch("exact", "Take the argument as one key, not as a prefix"),
         Flag::new("exclude", Kind::List(&[]), "Leave alone this key and those below it; for Kubernetes also resource[/name]"),
-        Flag::new("deletion", Kind::Text(""), "Take back the deletion with this ID from `deleted`"),
-        Flag::new("namespace", Kind::Text(""), "Bring back this deleted namespace of Kubernetes"),
+        text_flag("deletion", "Take back the deletion with this ID from `deleted`"),
+        text_flag("namespace", "Bring back this deleted namespace of Kubernetes"),
         objects::REGISTRY_PREFIX,
         Flag::new("pause", Kind::Duration(2_000_000_000), "For Kubernetes: the time for controllers to see each stage"),
-        Flag::new("controllers-stopped", Kind::Bool(false), "For Kubernetes: no kube-controller-manager is running"),
-        Flag::new("trust-encryption-keys", Kind::Bool(false), "For Kubernetes: the API server still has the earlier keys"),
+        switch("controllers-stopped", "For Kubernetes: no kube-controller-manager is running"),
+        switch("trust-encryption-keys", "For Kubernetes: the API server still has the earlier keys"),
         Flag::new("as-of", Kind::Int(0), "Keep all changes after this revision; the default is the current one"),
-        Flag::new("expect-cluster", Kind::Text(""), "Fail on any other cluster: the value from a plan, or a cluster ID"),
-        Flag::new("yes", Kind::Bool(false), "Write the changes instead of showing them"),
+        text_flag("expect-cluster", "Fail on any other cluster: the value from a plan, or a cluster ID"),
+        switch("yes", "Write the changes instead of showing them"),
         Flag::new("check-for", Kind::Duration(5_000_000_000), "How long to watch that the restored keys stay"),
-        Flag::new("all", Kind::Bool(false), "List every key, not only the first 20 and all conflicts"),
+        switch("all", "List every key, not only the first 20 and all conflicts"),
         Flag::new("expired-leases", Kind::Text("skip"), "For a key whose lease is gone: skip it, or detach it from the lease"),
-        Flag::new("recreate-deleted", Kind::Bool(false), "Also create keys that were deleted after --as-of"),
-        Flag::new("snapshot", Kind::Text(""), "Take the state from this file of `snapshot save`"),
+        switch("recreate-deleted", "Also create keys that were deleted after --as-of"),
+        text_flag("snapshot", "Take the state from this file of `snapshot save`"),
         backup_flags::URL,
         backup_flags::KEY_FILE,
         backup_flags::CA_FILE,
-        HISTORY,
+        backup_flags::HISTORY,
         NO_BACKUP,
         backup_flags::IGNORE_CLOCK_JUMPS,
-        Flag::new("allow-other-cluster", Kind::Bool(false), "Accept a backup or snapshot of another cluster or history"),
+        switch("allow-other-cluster", "Accept a backup or snapshot of another cluster or history"),
     ],
     usage_error: Code::BadArgs,
-    action: Action::Run(run),
-    ..Command::EMPTY
+    ..Command::running(run)
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mut scope = Scope::parse(&invocation)?;
     let (target, expired_leases) = parse(&invocation.flags, &scope.key)?;
-    let check_for = scope::duration(&invocation.flags, "check-for")?;
+    let check_for = duration(&invocation.flags, "check-for")?;
     let expected = invocation.flags.is_changed("expect-cluster");
     let expected = expected.then(|| invocation.flags.text("expect-cluster").parse()).transpose()?;
     // Before the environment is merged into the flags.
@@ -174,7 +169,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         // Its ID has a hash of a key.
         (Some(_), _) => {}
         (_, Origin::Cluster) => identity.add_keys(&prefix, &[source.revision, as_of], expected)?,
-        _ if identity::is_compacted(&prefix, as_of) => {}
+        _ if prefix.is_compacted(as_of) => {}
         _ => identity.add_keys(&prefix, &[as_of], expected)?,
     }
     let command = rerun.command(flags, &source, id, as_of, identity);
@@ -217,7 +212,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         check_for,
     };
     undo_keys(&prefix, &source, rules, &command, &mut report)?;
-    if is_unchecked { Err(Exit::silent(Code::Incomplete)) } else { Ok(()) }
+    exit_for(!is_unchecked)
 }
 
 /// Shows the plan for a prefix or a key, and with `--yes` applies it.
@@ -236,6 +231,11 @@ fn undo_keys(
     let revision = apply::apply(prefix, plan, rules, report)
         .map_err(|exit| Exit { text: format!("{}To continue:\n  {command}\n", exit.text), ..exit })?;
     report.applied(source.revision, rules.as_of, revision)
+}
+
+/// The end of a command that has reported all that it left out.
+fn exit_for(is_complete: bool) -> Result<(), Exit> {
+    if is_complete { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
 }
 
 /// The error for an undo that would be unsafe. `why` may contain text from the cluster.

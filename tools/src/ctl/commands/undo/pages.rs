@@ -8,7 +8,6 @@ use prost::Message as _;
 
 use super::super::history::{COMPACTED, Prefix};
 use crate::cli::Exit;
-use crate::ctl::client::{CallError, StatusText};
 
 const PAGE_BYTES: usize = 4 << 20;
 const FIRST_PAGE_KEYS: usize = 16;
@@ -72,9 +71,7 @@ impl<'a> Pages<'a> {
                     self.limit = fitting.clamp(1, MAX_PAGE_KEYS.min(self.limit * 4));
                     return Ok((response.kvs, response.more));
                 }
-                Err(CallError::Status(StatusText { code: tonic::Code::ResourceExhausted, .. }))
-                    if self.limit > 1 =>
-                {
+                Err(failure) if failure.has_code(tonic::Code::ResourceExhausted) && self.limit > 1 => {
                     self.limit = self.limit.div_ceil(8);
                 }
                 Err(failure) if failure.has_message(COMPACTED) => {

@@ -11,6 +11,7 @@ use api::etcdserverpb::lease_client::LeaseClient;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use prost::Message as _;
+use server_base::kubernetes;
 use sha2::{Digest as _, Sha256};
 use tempfile::SpooledTempFile;
 
@@ -134,7 +135,7 @@ impl Plan {
         let mut current_keys = Pages::new(prefix, None, revision);
         let mut file = BufWriter::new(SpooledTempFile::new(MAX_PLAN_MEMORY_BYTES));
         let (mut steps, mut leases, mut left_out) = (0, LeaseCounts::default(), HashSet::new());
-        let mut alive = HashMap::new();
+        let mut expired = HashMap::new();
         let mut unmatched: Vec<_> = rules.exclusions.iter().filter(|_| rules.checks_exclusions).collect();
         for compared in 0_u64.. {
             report.progress.line(|| format!("compared {compared} keys"));
@@ -154,9 +155,7 @@ impl Plan {
                 report.excluded += u64::from(!step.is_done(current) && !rules.is_outside(&step.key));
                 continue;
             }
-            let is_expired = step.lease != 0
-                && !step.is_done(current)
-                && !is_alive(prefix.session, &mut alive, step.lease)?;
+            let is_expired = !step.is_done(current) && has_expired(prefix.session, &mut expired, step.lease)?;
             if is_expired && rules.expired_leases == ExpiredLeases::Detach {
                 step.lease = 0;
             }
@@ -167,10 +166,7 @@ impl Plan {
             let is_conflict = step.guard > rules.as_of
                 || current.is_some() && rules.only.is_some()
                 || current.is_none() && !deleted.is_empty() && deleted.contains(&fingerprint(&step.key));
-            let is_terminating = step
-                .value
-                .as_ref()
-                .is_some_and(|value| server_base::kubernetes::deletion_timestamp(value).is_some());
+            let is_terminating = step.value.as_deref().and_then(kubernetes::deletion_timestamp).is_some();
             let reasons = [
                 (is_skipped, Outcome::Expired),
                 (is_conflict, Outcome::Conflict),
@@ -239,18 +235,18 @@ fn later_deletions(prefix: &Prefix<'_>, rules: Rules<'_>, until: i64) -> Result<
     }
 }
 
-pub(super) fn is_alive(session: &Session, cache: &mut HashMap<i64, bool>, id: i64) -> Result<bool, Exit> {
-    if let Some(is_alive) = cache.get(&id) {
-        return Ok(*is_alive);
+/// False for the id 0, which means no lease.
+pub(super) fn has_expired(session: &Session, cache: &mut HashMap<i64, bool>, id: i64) -> Result<bool, Exit> {
+    if id == 0 || cache.contains_key(&id) {
+        return Ok(id != 0 && cache[&id]);
     }
     let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-    let response = session.unary(Retry::Yes, LeaseClient::lease_time_to_live, &request);
-    let is_alive = response.map_err(Exit::error)?.ttl >= 0;
+    let has_expired = session.unary(Retry::Yes, LeaseClient::lease_time_to_live, &request)?.ttl < 0;
     if cache.len() == MAX_CACHED_LEASES {
         cache.clear();
     }
-    cache.insert(id, is_alive);
-    Ok(is_alive)
+    cache.insert(id, has_expired);
+    Ok(has_expired)
 }
 
 fn failed(error: io::Error) -> Exit {

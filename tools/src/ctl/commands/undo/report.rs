@@ -6,10 +6,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use super::exit_for;
 use super::plan::{Plan, Step};
 use super::source::Source;
-use crate::cli::{Code, Exit, Flags, Progress, note, printable, write_out};
-use crate::ctl::print::Format;
+use crate::cli::{Exit, Flags, Format, Progress, note, printable, write_out};
 
 const LISTED_KEYS: u64 = 20;
 
@@ -145,11 +145,7 @@ impl Report {
 
     /// A plan with terminating objects has the wrong revision for them.
     pub(super) fn exit_of_plan(&self) -> Result<(), Exit> {
-        if self.actual[Outcome::Terminating as usize] == 0 {
-            Ok(())
-        } else {
-            Err(Exit::silent(Code::Incomplete))
-        }
+        exit_for(self.actual[Outcome::Terminating as usize] == 0)
     }
 
     /// The end of a plan's text.
@@ -188,7 +184,7 @@ impl Report {
             format!("Done:\n{written}{}{verdict}\n", self.left_out(self.actual))
         };
         self.print(&out);
-        if is_complete { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
+        exit_for(is_complete)
     }
 
     fn left_out(
@@ -234,7 +230,7 @@ impl Report {
 
     pub(super) fn print(&mut self, text: &str) {
         self.progress.erase();
-        write_out(text.as_bytes());
+        write_out(text);
     }
 }
 

@@ -1,11 +1,9 @@
 //! The keys that an undo covers: a prefix, one key, a namespace of Kubernetes or a deletion, less the exclusions.
 
-use std::time::Duration;
-
 use server_base::kubernetes::DeletionId;
 
 use super::objects::{self, Objects};
-use crate::cli::{Exit, Flags, Invocation, printable};
+use crate::cli::{Exit, Invocation, printable};
 use crate::ctl::range::Extent;
 
 pub(super) struct Scope {
@@ -52,14 +50,8 @@ impl Scope {
             ([], true) => {
                 reject_with("namespace", &["exact", "expired-leases", "recreate-deleted"])?;
                 let objects = Objects::parse(flags)?;
-                let key = objects.key().into_bytes();
-                return Ok(Scope {
-                    key,
-                    extent: Extent::One,
-                    objects: Some(objects),
-                    deletion: None,
-                    exclusions,
-                });
+                let (key, objects) = (objects.key().into_bytes(), Some(objects));
+                return Ok(Scope { key, extent: Extent::One, objects, deletion: None, exclusions });
             }
             ([], false) if flags.is_changed("key") => {
                 return Err(Exit::bad_args(
@@ -85,11 +77,6 @@ impl Scope {
         let extent = if flags.bool("exact") { Extent::One } else { Extent::Prefix };
         Ok(Scope { key, extent, objects: None, deletion: None, exclusions })
     }
-}
-
-pub(super) fn duration(flags: &Flags, name: &str) -> Result<Duration, Exit> {
-    let nanos = u64::try_from(flags.duration(name));
-    nanos.map(Duration::from_nanos).map_err(|_| Exit::bad_args(format_args!("--{name} must not be negative")))
 }
 
 impl Exclusion {

@@ -11,7 +11,6 @@ use server_base::admin_api::gravenpb::recorder_client::RecorderClient;
 use server_base::admin_api::gravenpb::{RecordRequest, RevisionTimesRequest};
 use server_base::kubernetes::{Change, Deletion, DeletionId, Detail, Finder, Found, Previous};
 
-use super::identity::is_compacted;
 use super::objects::Nearby;
 use super::pages::Pages;
 use super::rejected;
@@ -51,7 +50,7 @@ impl<'a> Search<'a, '_> {
         let (start, is_given) =
             ((after - MARGIN_REVISIONS).max(1), self.invocation.flags.is_changed("backup-url"));
         let mut base = None;
-        if is_compacted(self.keys, after.max(1)) && self.find_backup() {
+        if self.keys.is_compacted(after.max(1)) && self.find_backup() {
             match self.oldest_state(start, after) {
                 Ok(source) => base = Some(source),
                 Err(exit) if is_given => return Err(exit),
@@ -79,7 +78,7 @@ impl<'a> Search<'a, '_> {
     pub(super) fn state_before(&mut self, id: DeletionId) -> Result<Source, Exit> {
         if id.revision > self.keys.header()?.revision {
             Err(unknown(id))
-        } else if !is_compacted(self.keys, id.revision - 1) {
+        } else if !self.keys.is_compacted(id.revision - 1) {
             Ok(Source::of_cluster(id.revision - 1))
         } else if self.find_backup() {
             Source::open(self.invocation, self.keys, Target::Revision(id.revision - 1), self.progress)
@@ -303,7 +302,7 @@ fn unknown(id: DeletionId) -> Exit {
 
 /// The cluster's compact revision, if it is above `revision`.
 fn compact_revision(keys: &Prefix<'_>, revision: i64) -> Result<i64, Exit> {
-    if !is_compacted(keys, revision) {
+    if !keys.is_compacted(revision) {
         return Ok(0);
     }
     Ok(match keys.replay(0, revision + 1, Events::Deletions, |_| Ok(()))? {

@@ -13,7 +13,6 @@ use state::snapshot::Compacted;
 
 use super::super::history::Prefix;
 use crate::cli::{Exit, Invocation, Progress, backup_flags, note, printable};
-use crate::ctl::client::{CallError, StatusText};
 use crate::ctl::commands::member;
 use crate::ctl::range::ZERO;
 use crate::utl::load_snapshot;
@@ -140,7 +139,7 @@ impl Source {
         let all = pb::RangeRequest { key: ZERO, range_end: ZERO, ..Default::default() };
         let request = pb::RangeRequest { limit: SAMPLE_KEYS, keys_only: true, ..all };
         let sample = match prefix.range(&request) {
-            Err(CallError::Status(StatusText { code: tonic::Code::PermissionDenied, .. })) => return Ok(()),
+            Err(failure) if failure.has_code(tonic::Code::PermissionDenied) => return Ok(()),
             response => response.map_err(Exit::error)?.kvs,
         };
         sample.iter().try_for_each(|current| {

@@ -59,9 +59,9 @@ pub(super) use volumes::advise_on_volumes;
 
 use super::rejected;
 use super::report::Report;
-use super::scope::{Exclusion, duration};
+use super::scope::Exclusion;
 use super::source::Source;
-use crate::cli::{Exit, Flag, Flags, Kind, printable, write_err};
+use crate::cli::{Exit, Flag, Flags, Kind, duration, printable, write_err};
 use crate::ctl::commands::history::Prefix;
 
 pub(super) const REGISTRY_PREFIX: Flag =

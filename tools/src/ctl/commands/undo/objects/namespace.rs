@@ -9,13 +9,12 @@ use features::backup::Target;
 use prost::Message as _;
 use server_base::kubernetes::DeletionId;
 
-use super::super::identity::is_compacted;
 use super::super::search::Search;
 use super::super::source::Source;
 use super::object::{Metadata, Object};
 use super::registry::Registry;
 use super::{Objects, States, rejected};
-use crate::cli::{Exit, Invocation, Progress, backup_flags};
+use crate::cli::{Exit, Invocation, backup_flags};
 use crate::ctl::commands::backup_log;
 use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
 
@@ -63,9 +62,9 @@ pub(in super::super) fn find_deletion(
     let has_source = ["backup-url", "snapshot"].iter().any(|name| search.invocation.flags.is_changed(name));
     let is_active =
         Registry::current(key, &objects.root)?.get_key(&key.key)?.is_some_and(|now| !now.is_terminating());
-    let source = match state_before_deletion(search.invocation, objects, key, search.progress) {
-        Err(_) if !has_source && !is_active && is_compacted(key, 1) && search.find_backup() => {
-            state_before_deletion(search.invocation, objects, key, search.progress)?
+    let source = match state_before_deletion(search, objects, key) {
+        Err(_) if !has_source && !is_active && key.is_compacted(1) && search.find_backup() => {
+            state_before_deletion(search, objects, key)?
         }
         result => result?,
     };
@@ -89,18 +88,18 @@ pub(in super::super) fn find_deletion(
 
 /// Opens the state just before the last deletion began.
 fn state_before_deletion(
-    invocation: &Invocation<'_>,
+    search: &mut Search<'_, '_>,
     objects: &Objects,
     key: &Prefix<'_>,
-    progress: &mut Progress,
 ) -> Result<Source, Exit> {
+    let Search { invocation, progress, .. } = search;
     if invocation.flags.is_changed("snapshot") {
         return state_in_snapshot(Source::open(invocation, key, Target::Newest, progress)?, objects, key);
     }
     progress.line(|| "searching for the deletion".to_owned());
-    let (name, mut began) = (objects.name(), search(invocation, objects, key)?);
+    let (name, mut began) = (objects.name(), last_deletion(invocation, objects, key)?);
     loop {
-        if !invocation.flags.is_changed("backup-url") && is_compacted(key, began - 1) {
+        if !invocation.flags.is_changed("backup-url") && key.is_compacted(began - 1) {
             return Err(rejected(format_args!(
                 "namespace {name} was deleted at revision {began} or earlier, and the state before that is compacted: \
                  add --backup-url or --snapshot"
@@ -149,7 +148,7 @@ fn state_in_snapshot(mut source: Source, objects: &Objects, key: &Prefix<'_>) ->
 }
 
 /// A revision of the last deletion.
-fn search(invocation: &Invocation<'_>, objects: &Objects, key: &Prefix<'_>) -> Result<i64, Exit> {
+fn last_deletion(invocation: &Invocation<'_>, objects: &Objects, key: &Prefix<'_>) -> Result<i64, Exit> {
     let (name, current) = (objects.name(), Registry::current(key, &objects.root)?);
     let (mut tracker, object) = (Tracker::default(), current.get_key(&key.key)?);
     let compacted = replay(key, 0, current.revision, |event| tracker.add(event))?;

@@ -6,7 +6,7 @@ use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use server_base::kubernetes::{Deletion, DeletionId};
 
-use super::super::plan::is_alive;
+use super::super::plan::has_expired;
 use super::super::rerun::quote;
 use super::super::scope::Exclusion;
 use super::namespace::Phase;
@@ -347,9 +347,7 @@ impl Plan {
         for item in &mut self.items {
             if item.object.is_terminating() {
                 item.leave_out(Action::Obsolete, "it was already being deleted");
-            } else if item.object.kv.lease != 0
-                && !is_alive(current.session, &mut leases, item.object.kv.lease)?
-            {
+            } else if has_expired(current.session, &mut leases, item.object.kv.lease)? {
                 item.leave_out(Action::Obsolete, "its lease has expired");
             }
         }

@@ -7,11 +7,12 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use server_base::kubernetes::Deletion;
 
+use super::super::exit_for;
 use super::super::report::{Report, lines};
 use super::super::source::Source;
 use super::Objects;
 use super::plan::{Action, Item, Plan};
-use crate::cli::{Code, Exit, printable};
+use crate::cli::{Exit, printable};
 
 /// In the order of [`Action`].
 const NAMES: [&str; 8] =
@@ -157,8 +158,7 @@ fn unchecked(plan: &Plan) -> String {
 }
 
 fn exit(plan: &Plan) -> Result<(), Exit> {
-    let [.., lost] = count(plan);
-    if lost == 0 && plan.unchecked.is_empty() { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
+    exit_for(count(plan)[Action::Lost as usize] == 0 && plan.unchecked.is_empty())
 }
 
 fn count(plan: &Plan) -> Counts {

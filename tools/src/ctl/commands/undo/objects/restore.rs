@@ -10,7 +10,7 @@ use bytes::Bytes;
 use server_base::kubernetes;
 
 use super::super::apply::{LEASE_NOT_FOUND, guarded, has_revision, is_too_large, send, send_all};
-use super::super::plan::{Step, is_alive};
+use super::super::plan::{Step, has_expired};
 use super::super::report::Report;
 use super::namespace::Phase;
 use super::object::Metadata;
@@ -19,7 +19,7 @@ use super::registry::Registry;
 use super::{Objects, States, allocations, encrypted, order, rejected, report, unchecked, volumes};
 use crate::cli::{Exit, note, printable};
 use crate::ctl::commands::history::Prefix;
-use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES};
+use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, batches};
 
 /// How often an object is written that controllers keep deleting.
 const MAX_ROUNDS: u32 = 3;
@@ -93,21 +93,16 @@ impl<'a> Writer<'a> {
     fn write_stages(&mut self, items: &mut [&mut Item], pause: Duration) -> Result<(), Exit> {
         let (total, mut done) = (items.len() as u64, 0);
         for stage in items.chunk_by_mut(|one, next| one.stage == next.stage) {
-            let mut rest = stage;
-            while !rest.is_empty() {
-                let fitting = rest.iter().take(MAX_CALLS).scan(MAX_CALLS_BYTES, |budget, item| {
-                    budget.checked_sub(item.object.kv.value.len()).map(|left| *budget = left)
-                });
-                let count = fitting.count().max(1);
-                let batch = rest.split_off_mut(..count).expect("the count is within the rest");
-                let responses = send_all(self.key, batch.iter().map(|item| self.creation(item)).collect());
+            for mut batch in batches(stage, |item| item.object.kv.value.len(), MAX_CALLS, MAX_CALLS_BYTES) {
+                let responses =
+                    send_all(self.key, &Vec::from_iter(batch.iter().map(|item| self.creation(item))));
                 for (item, response) in batch.iter_mut().zip(responses) {
                     if !response.is_some_and(|response| response.succeeded) {
                         self.write_one(item)?;
                     }
                     report::changed(self.report, item);
                 }
-                done += count as u64;
+                done += batch.len() as u64;
                 self.report.progress.bar(done, total, "objects");
             }
             std::thread::sleep(pause);
@@ -245,7 +240,7 @@ impl<'a> Writer<'a> {
     fn report_deleted(&mut self, plan: &mut Plan, current: &Registry<'_>) -> Result<(), Exit> {
         let mut leases = HashMap::new();
         for item in missing(plan, current)? {
-            if item.object.kv.lease != 0 && !is_alive(current.session, &mut leases, item.object.kv.lease)? {
+            if has_expired(current.session, &mut leases, item.object.kv.lease)? {
                 item.leave_out(Action::Obsolete, "its lease has expired");
             } else if item.object.metadata.is_some() || current.get_key(&item.object.kv.key)?.is_none() {
                 item.leave_out(Action::Lost, "a controller has deleted it again");

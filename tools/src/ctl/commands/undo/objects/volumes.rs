@@ -70,7 +70,7 @@ pub(in super::super) fn advise_on_volumes(
     if is_json {
         write_err(&out)
     } else {
-        write_out(out.as_bytes())
+        write_out(out)
     }
     Ok(())
 }
