@@ -2,7 +2,7 @@
 
 use features::backup::{Archive, Key, Location};
 
-use super::{Exit, Flag, Invocation, note, switch, text_flag};
+use super::{Exit, Flag, Flags, Invocation, note, switch, text_flag};
 
 pub(crate) const URL: Flag =
     text_flag("backup-url", "Directory or URL of the backup, as configured on the members");
@@ -36,4 +36,13 @@ pub(crate) fn open_for_times(invocation: &Invocation<'_>) -> Result<Archive, Exi
 
 pub(crate) fn bad_flag(flag: &str) -> impl Fn(features::backup::Error) -> Exit {
     move |error| Exit::bad_args(format_args!("--{flag}: {error}"))
+}
+
+/// Fails if a flag of the backup is given without its URL.
+pub(crate) fn require_url(flags: &Flags) -> Result<(), Exit> {
+    let of_backup = ["backup-key-file", "backup-ca-file", "history", "ignore-clock-jumps"];
+    match of_backup.into_iter().find(|name| flags.is_changed(name) && !flags.is_changed("backup-url")) {
+        Some(name) => Err(Exit::bad_args(format_args!("--{name} needs --backup-url"))),
+        None => Ok(()),
+    }
 }

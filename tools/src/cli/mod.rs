@@ -4,7 +4,6 @@ pub(crate) mod backup_flags;
 pub(crate) mod completion;
 pub(crate) mod help;
 mod output;
-pub(crate) mod table;
 mod tree;
 
 use std::ffi::OsString;
@@ -13,7 +12,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use base::text;
-pub(crate) use output::{Format, Progress, note, printable, write_err, write_line, write_out};
+pub(crate) use output::{Format, Progress, align, draw, note, printable, write_err, write_line, write_out};
 pub(crate) use server_base::pflag::{Flag, FlagError, Flags, Kind, flag_table};
 pub(crate) use tree::{Arguments, Command, Invocation, Mode, Path, Program, Removed};
 

@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::dial::{Connection, Dialer};
-use super::log;
+use super::print::log_line;
 use super::renewal::{Backoff, Renewal};
 use super::settings::{Identity, Settings};
 use crate::cli::{Code, Exit, printable, write_err};
@@ -368,7 +368,7 @@ impl Client {
             _ => {
                 let endpoints = self.settings.endpoints.join(",");
                 let fields = [("endpoints", endpoints.as_str()), ("error", &self.last_error.borrow())];
-                write_err(&log::line("warn", "etcd-client", "request timed out", &fields));
+                write_err(&log_line("warn", "etcd-client", "request timed out", &fields));
                 Err(CallError::TimedOut)
             }
         }

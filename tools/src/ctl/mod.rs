@@ -9,7 +9,6 @@ mod client;
 mod commands;
 mod concurrent;
 mod dial;
-mod log;
 mod password;
 mod print;
 mod range;

@@ -10,7 +10,7 @@ use net::discovery::{Address, Resolver};
 use net::tls;
 use rustls::ClientConfig;
 
-use super::log;
+use super::print::log_line;
 use crate::cli::{Code, Exit, Flag, Flags, Kind, Mode, WRITE_OUT, switch, text_flag, write_err};
 
 /// Sorted by name, as `options` lists them.
@@ -259,7 +259,7 @@ pub(crate) fn apply_environment(
         if given.contains(&name) {
             let message = "conflicting environment variable is shadowed by corresponding command-line flag \
                            (either unset environment variable or disable flag))";
-            warnings.push(log::line("fatal", "", message, &[("environment-variable", &name)]));
+            warnings.push(log_line("fatal", "", message, &[("environment-variable", &name)]));
             return Err(Exit { code: Code::Error, text: warnings.concat() });
         }
         let used = !value.is_empty()
@@ -276,7 +276,7 @@ pub(crate) fn apply_environment(
             };
         if !used {
             let field = ("environment-variable", &*format!("{name}={value}"));
-            warnings.push(log::line("warn", "", "unrecognized environment variable", &[field]));
+            warnings.push(log_line("warn", "", "unrecognized environment variable", &[field]));
         }
     }
     Ok(warnings)

@@ -6,8 +6,7 @@ use base::text::byte_size;
 use serde::Serialize;
 
 use super::report::{Database, Finding, Log, Report, Tree, Verdict, remedy};
-use crate::cli::table::draw;
-use crate::cli::{Exit, Format, Invocation};
+use crate::cli::{Exit, Format, Invocation, draw};
 
 pub(super) fn row_format(invocation: &Invocation<'_>) -> Result<Format, Exit> {
     match Format::parse(invocation.flags.text("write-out"))? {

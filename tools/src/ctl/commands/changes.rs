@@ -11,9 +11,8 @@ use serde_json::json;
 use server_base::admin_api::gravenpb::TimeBounds;
 use server_base::kubernetes::{self, ManagedFields};
 
-use super::backup_log;
 use super::get::decoding;
-use super::history::{Events, Prefix, Replayed, revision_of};
+use super::history::{Events, Prefix, Replayed, backup_log, revision_of};
 use crate::cli::{
     Code, Command, Exit, Flags, Format, Invocation, backup_flags, note, printable, switch, text_flag,
     write_out,
@@ -69,7 +68,7 @@ struct Printer {
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let [prefix] = invocation.arguments("changes takes one prefix")?;
     let since = Since::parse(invocation.flags.text("since"))?;
-    backup_log::check_flags(&invocation.flags)?;
+    backup_flags::require_url(&invocation.flags)?;
     let session = Session::open(&mut invocation)?;
     let flags = &invocation.flags;
     let mut printer = Printer::new(session.style.format, flags)?;
@@ -77,7 +76,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         Prefix::new(&session, &prefix, if flags.bool("exact") { Extent::One } else { Extent::Prefix });
     let until = prefix.header()?.revision;
     let archive = flags.is_changed("backup-url").then(|| backup_flags::open(&invocation)).transpose()?;
-    let log = archive.as_ref().map(|archive| backup_log::of_cluster(archive, &prefix)).transpose()?;
+    let log = archive.as_ref().map(|archive| backup_log(archive, &prefix)).transpose()?;
     let (mut after, mut result) = (since.revision(&prefix, log.as_ref(), until)?, Ok(()));
     loop {
         let replayed = prefix.replay(after, until, Events::All, |events| {

@@ -1,16 +1,15 @@
 //! The `du` command: what fills the database, by prefix.
 
-use base::text::byte_size;
+use base::text::{byte_size, count};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
+use server_base::admin_api::gravenpb as pb;
 use server_base::admin_api::gravenpb::doctor_client::DoctorClient;
 use server_base::admin_api::gravenpb::usage_client::UsageClient;
-use server_base::admin_api::gravenpb::{self as pb};
 
-use crate::cli::table::{align, count};
-use crate::cli::{Command, Exit, Flag, Flags, Invocation, Kind, printable, write_line};
+use crate::cli::{Command, Exit, Flag, Flags, Invocation, Kind, align, printable, write_line};
 use crate::ctl::client::Retry;
 use crate::ctl::session::Session;
 

@@ -11,7 +11,7 @@ use server_base::kubernetes::{DecodeError, ManagedFields};
 use tonic::Request;
 use tonic::transport::Channel;
 
-use super::learners::note_staleness;
+use super::endpoint::note_staleness;
 use crate::cli::{
     Code, Command, Exit, Flag, Flags, Format, Invocation, Kind, Mode, note, printable, switch, text_flag,
     write_out,

@@ -9,7 +9,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::mvccpb::Event;
 use bytes::Bytes;
-use features::backup::Time;
+use features::backup::{Archive, ChangeLog, Time};
 use server_base::admin_api::gravenpb::usage_client::UsageClient;
 use server_base::admin_api::gravenpb::{
     RevisionBounds, RevisionTimesRequest, RevisionTimesResponse, TimeBounds,
@@ -224,4 +224,24 @@ fn has_no_times() -> Exit {
     Exit::error(
         "this member does not record the times of revisions: give a revision, or ask a member of Graven",
     )
+}
+
+/// Finds this cluster's log in a continuous backup, for the changes that a compaction has removed. It is the log of the
+/// only history with this cluster's ID.
+pub(super) fn backup_log<'a>(archive: &'a Archive, prefix: &Prefix<'_>) -> Result<ChangeLog<'a>, Exit> {
+    let own = prefix.header()?.cluster_id;
+    let mut histories: Vec<String> = archive.ranges().into_iter().map(|range| range.history).collect();
+    histories.dedup();
+    histories.retain(|history| archive.cluster_id(history) == Some(own));
+    match &histories[..] {
+        [history] => Ok(archive.change_log(history).expect("the archive has listed this history")),
+        [] => Err(Exit::error(format_args!(
+            "the backup has no readable history of this cluster, {own:x}{}",
+            archive.faults().map(|fault| format!("\n  {fault}")).collect::<String>()
+        ))),
+        _ => Err(Exit::error(format_args!(
+            "the backup has several histories with this cluster's ID: choose one of {} with --history",
+            histories.join(", ")
+        ))),
+    }
 }

@@ -1,4 +1,4 @@
-//! The root command of `gravenctl`, with `options` and `version`. Each other command or command group has a file.
+//! The root command of `gravenctl`, with `options` and `version`. The other commands are in the submodules.
 
 /// A command of etcdctl that only lists its subcommands.
 macro_rules! overview {
@@ -13,31 +13,24 @@ macro_rules! overview {
     };
 }
 
-mod alarm;
 mod auth;
-mod backup_log;
 mod changes;
 mod check;
 mod child;
-mod compaction;
 mod console;
-mod defrag;
-mod del;
 mod doctor;
-mod downgrade;
 mod du;
 mod elect;
 mod endpoint;
 mod get;
 mod history;
 mod input;
-mod learners;
 mod lease;
 mod limit;
+mod maintenance;
 mod make_mirror;
 mod member;
 mod mutex;
-mod put;
 mod role;
 mod snapshot;
 mod top;
@@ -47,6 +40,7 @@ mod user;
 mod watch;
 mod watch_stream;
 mod witness;
+mod write;
 
 #[cfg(feature = "testing")]
 pub(crate) fn read_script(text: &[u8]) {
@@ -108,12 +102,12 @@ raft term, raft index, raft applied index, errors, downgrade target version, dow
 macro_rules! commands {
     ($get:expr $(, $own:expr)*) => {&[
         $get,
-        &put::PUT,
-        &del::DEL,
+        &write::PUT,
+        &write::DEL,
         &txn::TXN,
-        &compaction::COMPACTION,
-        &alarm::ALARM,
-        &defrag::DEFRAG,
+        &write::COMPACTION,
+        &maintenance::ALARM,
+        &maintenance::DEFRAG,
         &endpoint::ENDPOINT,
         &member::MOVE_LEADER,
         &watch::WATCH,
@@ -129,7 +123,7 @@ macro_rules! commands {
         &role::ROLE,
         &check::CHECK,
         &COMPLETION,
-        &downgrade::DOWNGRADE,
+        &maintenance::DOWNGRADE,
         $($own,)*
         &OPTIONS,
         &HELP,

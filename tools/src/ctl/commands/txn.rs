@@ -18,7 +18,7 @@ use api::etcdserverpb::request_op::Request;
 use base::text::{parse_int, quote, unquote};
 
 use super::input::{self, Lines, split_words};
-use super::{del, get, put};
+use super::{get, write};
 use crate::cli::help::usage;
 use crate::cli::{
     Code, Command, Exit, Flag, FlagError, Invocation, Kind, Mode, Path, Program, write_err, write_out,
@@ -64,7 +64,7 @@ Refer to https://github.com/etcd-io/etcd/blob/main/etcdctl/README.md#txn-options
 };
 
 /// The commands allowed in a request line.
-static REQUESTS: Command = Command { subcommands: &[&put::PUT, &get::GET, &del::DEL], ..Command::EMPTY };
+static REQUESTS: Command = Command { subcommands: &[&write::PUT, &get::GET, &write::DEL], ..Command::EMPTY };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("txn command does not accept argument")?;
@@ -142,12 +142,12 @@ fn parse_request(line: &[u8], mode: Mode) -> Result<pb::RequestOp, Exit> {
     };
     let request = match path.command().name() {
         // Stdin is the script itself. etcdctl still reads the value from it and gets the unbuffered rest.
-        "put" => Request::RequestPut(put::request(&flags, &args, mode, || match mode {
+        "put" => Request::RequestPut(write::put_request(&flags, &args, mode, || match mode {
             Mode::Native => None,
             Mode::Etcd => input::rest().ok(),
         })?),
         "get" => Request::RequestRange(get::request(&flags, &args, mode)?),
-        _ => Request::RequestDeleteRange(del::request(&flags, &args)?),
+        _ => Request::RequestDeleteRange(write::del_request(&flags, &args)?),
     };
     Ok(pb::RequestOp { request: Some(request) })
 }

@@ -4,14 +4,13 @@ use std::time::{Duration, Instant};
 
 use features::diagnosis::{Scrape, WitnessState, is_witness_ok, witness_copies};
 use serde_json::{Value, json};
+use server_base::admin_api::gravenpb as pb;
 use server_base::admin_api::gravenpb::witness_client::WitnessClient;
-use server_base::admin_api::gravenpb::{self as pb};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::{doctor, endpoint};
-use crate::cli::table::align;
-use crate::cli::{Code, Command, Exit, Invocation, note, printable, write_line};
+use crate::cli::{Code, Command, Exit, Invocation, align, note, printable, write_line};
 use crate::ctl::client::{CallError, Retry, before};
 use crate::ctl::session::Session;
 

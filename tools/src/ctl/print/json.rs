@@ -5,12 +5,14 @@
 
 use std::io::{self, Write};
 use std::sync::LazyLock;
+use std::time::SystemTime;
 
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use chrono::{DateTime, SecondsFormat, Utc};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
 use serde::{Serialize, Serializer};
@@ -72,7 +74,7 @@ pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
 }
 
 /// An object of strings, in this order. Includes the newline.
-pub(crate) fn object_of_texts<'a>(fields: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+pub(super) fn object_of_texts<'a>(fields: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     line(&Json::Object(fields.map(|(name, text)| (name, plain(text))).collect()), Ids::Numbers)
 }
 
@@ -248,5 +250,38 @@ impl Formatter for IdFormatter {
 
     fn write_i64<W: Write + ?Sized>(&mut self, out: &mut W, number: i64) -> io::Result<()> {
         if self.follows_id_name { write!(out, "\"{number:016x}\"") } else { write!(out, "{number}") }
+    }
+}
+
+/// A log line for stderr in etcd's format. Includes the newline. Omits `logger` if it is empty.
+pub(crate) fn log_line(level: &str, logger: &str, message: &str, fields: &[(&str, &str)]) -> String {
+    let time = timestamp(SystemTime::now());
+    let logger = (!logger.is_empty()).then_some(("logger", logger));
+    let head = [("level", level), ("ts", &time)].into_iter().chain(logger).chain([("msg", message)]);
+    object_of_texts(head.chain(fields.iter().copied()))
+}
+
+/// UTC with microseconds.
+fn timestamp(time: SystemTime) -> String {
+    DateTime::<Utc>::from(time).to_rfc3339_opts(SecondsFormat::Micros, true)
+}
+
+#[cfg(test)]
+mod tests {
+
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+
+    #[test]
+    fn timestamps() {
+        for (seconds, expected) in [
+            (0, "1970-01-01T00:00:00.000000Z"),
+            (951_782_400, "2000-02-29T00:00:00.000000Z"),
+            (1_763_690_357, "2025-11-21T01:59:17.000000Z"),
+            (4_107_542_399, "2100-02-28T23:59:59.000000Z"),
+        ] {
+            assert_eq!(timestamp(UNIX_EPOCH + Duration::from_secs(seconds)), expected);
+        }
     }
 }

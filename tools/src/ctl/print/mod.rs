@@ -7,10 +7,10 @@ mod simple;
 
 pub(crate) use access::Access;
 use api::etcdserverpb as pb;
-pub(crate) use json::object_of_texts;
+pub(crate) use json::log_line;
 use prost::Message;
 
-use crate::cli::table::draw;
+use crate::cli::draw;
 use crate::cli::{Code, Exit, Format, Mode};
 
 /// The parts of a key-value pair that the simple format prints.

@@ -280,7 +280,7 @@ fn endpoints() {
 
 #[test]
 fn text_in_json_is_escaped_as_go_does() {
-    let json = object_of_texts([("k", "<&>\"\\\n\t\x01\u{2028}\u{e9}")].into_iter());
+    let json = json::object_of_texts([("k", "<&>\"\\\n\t\x01\u{2028}\u{e9}")].into_iter());
     assert_eq!(json, "{\"k\":\"\\u003c\\u0026\\u003e\\\"\\\\\\n\\t\\u0001\\u2028\u{e9}\"}\n");
 }
 

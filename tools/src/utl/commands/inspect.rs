@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use graven::{InspectedEntry, InspectedKeyspace, Options, Store};
 use serde_json::json;
 
-use crate::cli::table::draw;
-use crate::cli::{Code, Command, Exit, Flag, Flags, Format, Invocation, Kind, switch, text_flag, write_out};
+use crate::cli::{
+    Code, Command, Exit, Flag, Flags, Format, Invocation, Kind, draw, switch, text_flag, write_out,
+};
 use crate::utl::data_dir::{find_wal_dir, path_of};
 use crate::utl::examine::examine;
 use crate::utl::print;

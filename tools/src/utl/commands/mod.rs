@@ -1,12 +1,11 @@
 //! The commands of `gravenutl`, one file for each command or group.
 
+mod backup;
 mod defrag;
 mod force;
 mod hashkv;
 mod inspect;
 mod migrate;
-mod restore;
-mod verify;
 
 use super::export::EXPORT;
 use super::import::IMPORT;
@@ -32,9 +31,9 @@ pub(super) static ROOT: Command = Command {
         &HELP,
         &IMPORT,
         &inspect::INSPECT,
-        &restore::RESTORE,
+        &backup::RESTORE,
         &SNAPSHOT,
-        &verify::VERIFY,
+        &backup::VERIFY,
         &VERSION,
         &force::WITNESS,
     ],

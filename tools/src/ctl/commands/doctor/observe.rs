@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use server_base::admin_api::gravenpb::MemberReport;
 use tonic::{Code, Status};
 
-use super::super::learners::allow_learner;
+use super::super::endpoint::allow_learner;
 use super::probe::{is_about_permission, within};
 use crate::cli::Mode;
 use crate::ctl::client::Client;

@@ -7,7 +7,7 @@ use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::member_report::Probe;
 use server_base::admin_api::gravenpb::{MemberFacts, MemberReport};
 
-use crate::cli::{printable, table};
+use crate::cli::{draw, printable};
 
 const HEAD: [&str; 10] = [
     "member",
@@ -29,7 +29,7 @@ pub(super) fn text(
     with_evidence: bool,
 ) -> String {
     let rows: Vec<_> = members.iter().map(row).collect();
-    let mut out = if rows.is_empty() { String::new() } else { table::draw(&HEAD, &rows) };
+    let mut out = if rows.is_empty() { String::new() } else { draw(&HEAD, &rows) };
     let worst = troubles.first().map(|trouble| trouble.finding.severity());
     if matches!(worst, None | Some(Severity::Note)) {
         out += &list("Checked for known causes", &coverage.checked);

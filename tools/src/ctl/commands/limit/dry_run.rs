@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::text;
+use base::text::count;
 use features::limiter::{self, Affected, Limit};
 use futures_util::future::join_all;
 use serde_json::json;
@@ -11,8 +12,7 @@ use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::limits_client::LimitsClient;
 
 use super::{explain, rows};
-use crate::cli::table::{align, count};
-use crate::cli::{Exit, printable, write_line};
+use crate::cli::{Exit, align, printable, write_line};
 use crate::ctl::client::{CallError, Retry};
 use crate::ctl::commands::member;
 use crate::ctl::session::Session;

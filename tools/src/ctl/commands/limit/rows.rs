@@ -4,15 +4,14 @@
 
 use std::collections::HashMap;
 
-use base::text::{byte_size, quote};
+use base::text::{byte_size, count, quote};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus};
 
-use crate::cli::table::{align, count};
-use crate::cli::{Exit, printable};
+use crate::cli::{Exit, align, printable};
 
 /// One bound of a limit.
 #[derive(Serialize)]

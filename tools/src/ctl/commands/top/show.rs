@@ -1,10 +1,10 @@
 //! A report as lines of text.
 
-use base::text::byte_size;
+use base::text::{byte_size, count};
 use chrono::{DateTime, Local};
 
 use super::report::{ClientRow, Name, Prefix, Report, Slow};
-use crate::cli::table::{align, count};
+use crate::cli::align;
 use crate::ctl::commands::limit;
 
 const KEYS: &str = "q quit   sort clients: r requests  b bytes  t time  w watchers  l lag   c connections";

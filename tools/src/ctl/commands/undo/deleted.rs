@@ -13,9 +13,8 @@ use crate::cli::{
     Code, Command, Exit, Flag, Format, Invocation, Kind, Progress, backup_flags, note, printable, switch,
     write_out,
 };
-use crate::ctl::commands::backup_log;
 use crate::ctl::commands::changes::Since;
-use crate::ctl::commands::history::Prefix;
+use crate::ctl::commands::history::{Prefix, backup_log};
 use crate::ctl::range::Extent;
 use crate::ctl::session::Session;
 
@@ -69,7 +68,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     }
     let is_etcd = keys.times(RevisionTimesRequest::default())?.is_none();
     let archive = flags.is_changed("backup-url").then(|| backup_flags::open(&invocation)).transpose()?;
-    let log = archive.as_ref().map(|archive| backup_log::of_cluster(archive, &keys)).transpose()?;
+    let log = archive.as_ref().map(|archive| backup_log(archive, &keys)).transpose()?;
     let after = if is_etcd && !has_since { 0 } else { since.revision(&keys, log.as_ref(), until)? };
 
     let mut progress = Progress::new();

@@ -41,7 +41,6 @@ use scope::Scope;
 use search::Search;
 use source::{Origin, Source};
 
-use super::backup_log;
 use super::history::Prefix;
 use crate::cli::backup_flags::{self, bad_flag};
 use crate::cli::{
@@ -255,7 +254,7 @@ fn parse(flags: &Flags, prefix: &[u8]) -> Result<(Target, ExpiredLeases), Exit> 
     // These two can take the URL from the members.
     let is_search = given("deletion") || (given("namespace") && !given("to-revision") && !given("to-time"));
     if !is_search {
-        backup_log::check_flags(flags)?;
+        backup_flags::require_url(flags)?;
     }
     if given("allow-other-cluster") && !given("snapshot") && !given("backup-url") {
         return Err(Exit::bad_args("--allow-other-cluster needs --snapshot or --backup-url"));

@@ -17,8 +17,7 @@ use super::rejected;
 use super::source::Source;
 use crate::cli::{Exit, Flags, Invocation, Progress, backup_flags, note, printable};
 use crate::ctl::client::Retry;
-use crate::ctl::commands::backup_log;
-use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
+use crate::ctl::commands::history::{Events, Prefix, Replayed, backup_log, revision_of};
 use crate::ctl::range::Extent;
 
 pub(super) const BACKUP_FLAGS: [&str; 3] = ["backup-url", "backup-key-file", "backup-ca-file"];
@@ -165,7 +164,7 @@ impl<'a> Search<'a, '_> {
     /// The backup's state at `revision`, or the first one after it. If possible, no gap follows up to `needed`.
     fn oldest_state(&mut self, revision: i64, needed: i64) -> Result<Source, Exit> {
         let (archive, own) = (backup_flags::open(self.invocation)?, self.keys.header()?.cluster_id);
-        backup_log::of_cluster(&archive, self.keys)?;
+        backup_log(&archive, self.keys)?;
         let ranges =
             archive.ranges().into_iter().filter(|range| !range.is_gap && range.to.revision >= revision);
         let ranges = ranges.filter(|range| archive.cluster_id(&range.history) == Some(own));
@@ -204,7 +203,7 @@ impl<'a> Search<'a, '_> {
                 _ if compacted <= after => reader.read_cluster(after, end)?,
                 Some(base) => {
                     let archive = backup_flags::open(self.invocation)?;
-                    let log = backup_log::of_cluster(&archive, self.keys)?;
+                    let log = backup_log(&archive, self.keys)?;
                     reader.read_backup(&log, base, &mut written, after..=end)?;
                 }
                 None => reader.gaps.push(after + 1..=end),

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::object::{ENCRYPTED, Object};
 use super::plan::{Item, Plan};
-use super::{States, unchecked};
+use super::{States, checks};
 use crate::cli::Exit;
 
 /// What `deletionTimestamp`, `deletionGracePeriodSeconds` and at most one finalizer add to a value, with a cipher's
@@ -47,7 +47,7 @@ pub(super) fn take_earlier_states(plan: &mut Plan, states: States<'_>) -> Result
         if !found.contains_key(&item.object.kv.key)
             && let Some(before) = before_deletion(&item.object, states)
         {
-            if let Some(sentence) = unchecked::unreadable(item, states.objects) {
+            if let Some(sentence) = checks::unreadable(item, states.objects) {
                 plan.unchecked.remove(&sentence);
             }
             take(item, before);

@@ -8,7 +8,7 @@
 //!
 //! - Each object that was deleted around the deletion is restored or listed: `nearby`.
 //! - What a restored object refers to exists, or comes back before it: `needs`.
-//! - The undo could read all that these two rules depend on: `unchecked`.
+//! - The undo could read all that these two rules depend on: `checks::unchecked`.
 //!
 //! # Why controllers neither duplicate nor delete objects
 //!
@@ -44,7 +44,6 @@ mod plan;
 mod registry;
 mod report;
 mod restore;
-mod unchecked;
 mod volumes;
 
 use std::time::Duration;

@@ -15,8 +15,7 @@ use super::object::{Metadata, Object};
 use super::registry::Registry;
 use super::{Objects, States, rejected};
 use crate::cli::{Exit, Invocation, backup_flags};
-use crate::ctl::commands::backup_log;
-use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
+use crate::ctl::commands::history::{Events, Prefix, Replayed, backup_log, revision_of};
 
 /// The backup is searched backward, in ranges of revisions that double from this length.
 const FIRST_SEARCH_REVISIONS: i64 = 10_000;
@@ -165,7 +164,7 @@ fn last_deletion(invocation: &Invocation<'_>, objects: &Objects, key: &Prefix<'_
     let mut advice = "check the name and --registry-prefix".to_owned();
     if invocation.flags.is_changed("backup-url") {
         let archive = backup_flags::open(invocation)?;
-        let log = backup_log::of_cluster(&archive, key)?;
+        let log = backup_log(&archive, key)?;
         // etcd's compaction may have removed a deletion at the compact revision itself.
         let (mut until, mut length) = (compacted + 1, FIRST_SEARCH_REVISIONS);
         while until > 1 {

@@ -13,7 +13,7 @@ use super::namespace::Phase;
 use super::object::{Object, Owner, text};
 use super::registry::{Registry, Resource};
 use super::volumes::{self, CLAIMS, Needed, VOLUMES};
-use super::{Objects, States, allocations, checks, encrypted, nearby, needs, order, rejected, unchecked};
+use super::{Objects, States, allocations, checks, encrypted, nearby, needs, order, rejected};
 use crate::cli::{Exit, note, printable};
 
 const NAME_TAKEN: &str =
@@ -162,7 +162,7 @@ impl Plan {
         nearby::list(&mut plan, objects, current)?;
         plan.items.sort_by(|a, b| (a.stage, &a.object.kv.key).cmp(&(b.stage, &b.object.kv.key)));
         plan.compare_rest(objects, &found);
-        plan.unchecked = unchecked::find(&plan.items, objects, current)?;
+        plan.unchecked = checks::unchecked(&plan.items, objects, current)?;
         Ok(plan)
     }
 

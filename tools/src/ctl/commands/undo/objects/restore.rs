@@ -16,7 +16,7 @@ use super::namespace::Phase;
 use super::object::Metadata;
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
-use super::{Objects, States, allocations, encrypted, order, rejected, report, unchecked, volumes};
+use super::{Objects, States, allocations, checks, encrypted, order, rejected, report, volumes};
 use crate::cli::{Exit, note, printable};
 use crate::ctl::commands::history::Prefix;
 use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, batches};
@@ -77,7 +77,7 @@ pub(super) fn restore(
     for at in volumes::check(plan, &current)? {
         report::changed(writer.report, &plan.items[at]);
     }
-    plan.unchecked.extend(unchecked::find(&plan.items, objects, &current)?);
+    plan.unchecked.extend(checks::unchecked(&plan.items, objects, &current)?);
     Ok(current.revision)
 }
 

@@ -1,14 +1,16 @@
-//! The `restore` command: point-in-time restore from a continuous backup into a new data directory.
+//! The commands that read a continuous backup: `restore` builds a new data directory from any point in time, and
+//! `verify` checks the backup without restoring it.
 
 use std::time::Instant;
 
-use base::text::Progress;
-use features::backup::{Archive, HistoryRange, Point, Restored, Target};
-use serde_json::json;
+use base::text;
+use features::backup::{Archive, HistoryRange, Point, Restored, Target, Verified};
+use serde_json::{Value, json};
 
 use crate::cli::backup_flags::{self, bad_flag, open_for_times};
 use crate::cli::{
-    Arguments, Command, Exit, Flag, Invocation, Kind, note, switch, table, text_flag, write_err, write_out,
+    Arguments, Code, Command, Exit, Flag, Invocation, Kind, Progress, draw, note, printable, switch,
+    text_flag, write_err, write_out,
 };
 use crate::utl::snapshot::destination::{self, Destination};
 
@@ -38,10 +40,10 @@ pub(super) static RESTORE: Command = Command {
         destination::UNCOMPRESSED_PREFIXES,
     ],
     arguments: Arguments::Rejected,
-    ..Command::running(run)
+    ..Command::running(restore)
 };
 
-fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
+fn restore(invocation: Invocation<'_>) -> Result<(), Exit> {
     let target = target(&invocation)?;
     if invocation.flags.bool("list") {
         return list(&open_for_times(&invocation)?, invocation.flags.text("write-out"));
@@ -56,7 +58,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     }
     let mut new = destination.begin().map_err(Exit::error)?;
     let (data_dir, compacted) = (destination.data_dir.clone(), destination.compacted);
-    let mut progress = Progress::new(plan.bytes(), Instant::now());
+    let mut progress = text::Progress::new(plan.bytes(), Instant::now());
     let restored = plan.restore_with_progress(new.store(), compacted, &mut |done| {
         if let Some(report) = progress.poll(done, Instant::now()) {
             write_err(&format!("restoring: {report}\n"));
@@ -98,18 +100,17 @@ fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
     let cluster = |history: &str| archive.cluster_id(history).map(|id| format!("{id:x}"));
     let text = match format {
         "json" => {
-            let moment = |mark: Point| json!({ "revision": mark.revision, "time": mark.time.to_string() });
             let rows = ranges.map(|HistoryRange { history, from, to, is_gap, is_locked }| {
                 json!({
                     "history": history,
-                    "from": moment(from),
-                    "to": moment(to),
+                    "from": point_json(&from),
+                    "to": point_json(&to),
                     "gap": is_gap,
                     "wrong_key": is_locked,
                     "cluster_id": cluster(&history),
                 })
             });
-            format!("{}\n", rows.collect::<serde_json::Value>())
+            format!("{}\n", rows.collect::<Value>())
         }
         "simple" | "table" => {
             let rows = ranges.map(|HistoryRange { history, from, to, is_gap, is_locked }| {
@@ -122,14 +123,97 @@ fn list(archive: &Archive, format: &str) -> Result<(), Exit> {
                 let cluster = cluster(&history).unwrap_or_default();
                 vec![history, revisions, from.time.to_string(), to.time.to_string(), state.into(), cluster]
             });
-            table::draw(
-                &["history", "revisions", "from", "to", "state", "cluster id"],
-                &rows.collect::<Vec<_>>(),
-            )
+            draw(&["history", "revisions", "from", "to", "state", "cluster id"], &rows.collect::<Vec<_>>())
         }
         _ => return Err(Exit::bad_args("unsupported output format")),
     };
     write_out(text);
     archive.faults().for_each(|fault| note(&fault));
     Ok(())
+}
+
+pub(super) static VERIFY: Command = Command {
+    usage: "verify --backup-url {url} [options]",
+    short: "Checks that a continuous backup can be restored, without restoring it",
+    long: "Reads every object that a restore may need, and checks that it is present, intact, decryptable and continues the one
+before it. Prints the revisions and times that can be restored, and each faulty object. Nothing is written.
+
+The exit code is 0 if the backup is sound, 1 if it has a fault, and 2 if it could not be read.",
+    flags: &[
+        backup_flags::URL,
+        backup_flags::KEY_FILE,
+        backup_flags::CA_FILE,
+        text_flag("history", "Check only this history"),
+    ],
+    arguments: Arguments::Rejected,
+    usage_error: Code::BadArgs,
+    ..Command::running(verify)
+};
+
+fn verify(invocation: Invocation<'_>) -> Result<(), Exit> {
+    let render: fn(&[Verified]) -> String = match invocation.flags.text("write-out") {
+        "simple" => |histories| histories.iter().map(as_text).collect(),
+        "json" => |histories| format!("{}\n", histories.iter().map(as_json).collect::<Value>()),
+        _ => return Err(Exit::bad_args("unsupported output format")),
+    };
+    let archive = backup_flags::open(&invocation).map_err(|exit| match exit.code {
+        Code::BadArgs => exit,
+        _ => Exit { code: Code::Undecided, ..exit },
+    })?;
+    let mut progress = Progress::new();
+    let histories = archive.verify(&mut |read, total| progress.bar(read, total, "bytes"));
+    progress.erase();
+    let histories = histories.map_err(|error| Exit::new(Code::Undecided, error))?;
+    write_out(render(&histories));
+    if histories.iter().any(|history| !history.is_locked && !history.faults.is_empty()) {
+        return Err(Exit::silent(Code::Error));
+    }
+    match histories.iter().filter(|history| history.is_locked).find_map(|locked| locked.faults.first()) {
+        Some(reason) => Err(Exit::new(Code::Undecided, printable(reason))),
+        None => Ok(()),
+    }
+}
+
+fn as_text(verified: &Verified) -> String {
+    let Verified { history, ranges, faults, notes, objects, bytes, .. } = verified;
+    if verified.is_locked {
+        return format!(
+            "history {history}: not checked, because it was written with another --backup-key-file\n"
+        );
+    }
+    let verdict = match (faults.is_empty(), verified.is_newest_restorable) {
+        (true, _) => "sound",
+        (false, true) => "FAULTY, but its newest state can be restored",
+        (false, false) => "FAULTY, and its newest state cannot be restored",
+    };
+    let ranges = ranges.iter().map(|(from, to)| {
+        format!(
+            "restorable: revisions {} to {}, times {} to {}",
+            from.revision, to.revision, from.time, to.time
+        )
+    });
+    let faults = faults.iter().map(|fault| format!("fault: {fault}"));
+    let notes = notes.iter().map(|note| format!("note: {note}"));
+    let lines: String =
+        ranges.chain(faults).chain(notes).map(|line| format!("  {}\n", printable(line))).collect();
+    format!("history {history}: {verdict} (read {objects} objects, {})\n{lines}", text::byte_size(*bytes))
+}
+
+fn point_json(point: &Point) -> Value {
+    json!({ "revision": point.revision, "time": point.time.to_string() })
+}
+
+fn as_json(verified: &Verified) -> Value {
+    let ranges =
+        verified.ranges.iter().map(|(from, to)| json!({ "from": point_json(from), "to": point_json(to) }));
+    json!({
+        "history": verified.history,
+        "restorable": ranges.collect::<Value>(),
+        "newest_restorable": verified.is_newest_restorable,
+        "locked": verified.is_locked,
+        "faults": verified.faults,
+        "notes": verified.notes,
+        "objects": verified.objects,
+        "bytes": verified.bytes,
+    })
 }
