@@ -20,7 +20,7 @@ use tonic::{Response, Status};
 
 use super::history::revision_of;
 use super::watch_stream::{WatchStream, WatchUpdate};
-use crate::cli::{Command, Exit, Flag, Flags, Invocation, Kind, Mode, switch, text_flag, write_out};
+use crate::cli::{Command, Exit, Flag, Flags, Invocation, Kind, Mode, switch, text_flag, write_line};
 use crate::ctl::client::{CallError, Client, Retry};
 use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, batches, try_concurrently};
 use crate::ctl::password;
@@ -113,7 +113,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         let report = async {
             loop {
                 tokio::time::sleep(PROGRESS_INTERVAL).await;
-                write_out(format!("{}\n", mirror.copied.get()));
+                write_line(mirror.copied.get());
             }
         };
         tokio::select! {

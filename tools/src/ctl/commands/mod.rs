@@ -2,7 +2,7 @@
 
 /// A command of etcdctl that only lists its subcommands.
 macro_rules! overview {
-    ($name:literal, $about:literal,  $subcommands:expr) => {
+    ($name:literal, $about:literal, $subcommands:expr) => {
         Command {
             usage: $name,
             short: concat!($about, ". Use `{ctl} ", $name, " --help` to see subcommands"),

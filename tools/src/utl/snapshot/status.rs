@@ -98,7 +98,11 @@ fn summary(reader: &Reader<File>) -> Result<Summary, String> {
                 let record = KeyValue::decode(value)
                     .map_err(|error| format!("cannot unmarshal value, key: {} err: {error}", quote(key)))?;
                 let hashes = hasher.hash(&record.key);
-                _ = if revision.is_tombstone { live.remove(&hashes) } else { live.insert(hashes) };
+                if revision.is_tombstone {
+                    live.remove(&hashes);
+                } else {
+                    live.insert(hashes);
+                }
                 summary.revision = revision.main;
             } else if name == b"meta" && key == b"storageVersion" {
                 summary.version = String::from_utf8_lossy(value).into_owned();

@@ -96,7 +96,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     match format {
         _ if counts.is_empty() => {}
         Format::Json => note(&line),
-        _ => write_out(format!("{line}\n")),
+        _ => write_out(line + "\n"),
     }
     // etcd has no times, so the default period is all that it still has.
     exit_for(is_complete || (is_etcd && !has_since))

@@ -237,8 +237,11 @@ fn later_deletions(prefix: &Prefix<'_>, rules: Rules<'_>, until: i64) -> Result<
 
 /// False for the id 0, which means no lease.
 pub(super) fn has_expired(session: &Session, cache: &mut HashMap<i64, bool>, id: i64) -> Result<bool, Exit> {
-    if id == 0 || cache.contains_key(&id) {
-        return Ok(id != 0 && cache[&id]);
+    if id == 0 {
+        return Ok(false);
+    }
+    if let Some(has_expired) = cache.get(&id) {
+        return Ok(*has_expired);
     }
     let request = pb::LeaseTimeToLiveRequest { id, keys: false };
     let has_expired = session.unary(Retry::Yes, LeaseClient::lease_time_to_live, &request)?.ttl < 0;
