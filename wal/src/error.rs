@@ -109,15 +109,15 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io { operation, path, offset, source } => {
-                write!(f, "{operation} {path} at offset {offset}: {source}", path = path.display())
+                write!(f, "{operation} {} at offset {offset}: {source}", path.display())
             }
             Self::Poisoned(Poison { operation, path, offset, message, .. }) => write!(
                 f,
-                "the log is stopped after an earlier failure: {operation} {path} at offset {offset}: {message}",
-                path = path.display()
+                "the log is stopped after an earlier failure: {operation} {} at offset {offset}: {message}",
+                path.display()
             ),
             Self::NoSegment { operation, path, source } => {
-                write!(f, "no room for the next segment: {operation} {path}: {source}", path = path.display())
+                write!(f, "no room for the next segment: {operation} {}: {source}", path.display())
             }
             Self::TooLarge { bytes, limit } => {
                 write!(f, "a batch of {bytes} bytes does not fit into one frame (limit {limit} bytes)")
@@ -126,26 +126,22 @@ impl fmt::Display for Error {
                 write!(f, "entry {found} cannot be appended: the log accepts {lowest} to {highest}")
             }
             Self::MetadataTooLong { bytes } => write!(f, "metadata has {bytes} bytes, more than 256"),
-            Self::Exists { dir } => write!(f, "{dir} already contains a log", dir = dir.display()),
-            Self::NotFound { dir } => write!(f, "{dir} holds no log", dir = dir.display()),
+            Self::Exists { dir } => write!(f, "{} already contains a log", dir.display()),
+            Self::NotFound { dir } => write!(f, "{} holds no log", dir.display()),
             Self::Damaged(error) => fmt::Display::fmt(error, f),
             Self::MissingSegment { id, path, evidence } => {
-                write!(f, "segment {id} is missing: {path} was expected ({evidence})", path = path.display())
+                write!(f, "segment {id} is missing: {} was expected ({evidence})", path.display())
             }
-            Self::Misplaced { path, expected, found } => write!(
-                f,
-                "{path} contains segment {found}, expected segment {expected}",
-                path = path.display()
-            ),
-            Self::Foreign { path, expected, found } => write!(
-                f,
-                "{path} belongs to another log: expected {expected}, found {found}",
-                path = path.display()
-            ),
+            Self::Misplaced { path, expected, found } => {
+                write!(f, "{} contains segment {found}, expected segment {expected}", path.display())
+            }
+            Self::Foreign { path, expected, found } => {
+                write!(f, "{} belongs to another log: expected {expected}, found {found}", path.display())
+            }
             Self::NewerVersion { path, found, supported } => write!(
                 f,
-                "{path} has format version {found}; this release reads up to {supported}",
-                path = path.display()
+                "{} has format version {found}; this release reads up to {supported}",
+                path.display()
             ),
         }
     }
@@ -239,11 +235,8 @@ pub struct Corruption {
 impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Corruption { path, offset, expected, found, evidence } = self;
-        write!(
-            f,
-            "{path} is corrupt at offset {offset}: expected {expected}, found {found} ({evidence})",
-            path = path.display()
-        )
+        let path = path.display();
+        write!(f, "{path} is corrupt at offset {offset}: expected {expected}, found {found} ({evidence})")
     }
 }
 
@@ -288,9 +281,7 @@ impl fmt::Display for Evidence {
             Self::LaterFrame { offset, sequence } => {
                 write!(f, "frame {sequence} at offset {offset} was written later")
             }
-            Self::LaterWrite { offset } => {
-                write!(f, "the sector at offset {offset} was written later")
-            }
+            Self::LaterWrite { offset } => write!(f, "the sector at offset {offset} was written later"),
             Self::LaterSegment { id } => write!(f, "segment {id} was created later"),
             Self::Acknowledged { sequence } => {
                 write!(f, "the open log has synced all frames up to {sequence}")

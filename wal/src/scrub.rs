@@ -86,10 +86,8 @@ impl Scrub {
         let max_bytes = (max_bytes / BLOCK as u64).max(1) * BLOCK as u64;
         while progress.bytes < max_bytes && !progress.round_done {
             let max_len = (max_bytes - progress.bytes).min(CHUNK_BYTES as u64) as usize;
-            let segment = match &self.cursor {
-                Some(cursor) => cursor.header.id,
-                None => self.monitor.oldest(),
-            };
+            let segment =
+                self.cursor.as_ref().map_or_else(|| self.monitor.oldest(), |cursor| cursor.header.id);
             match self.verify_chunk(segment, max_len, &mut progress.bytes) {
                 Ok(done) => progress.round_done = done,
                 Err(error) => {

@@ -77,10 +77,7 @@ impl InFlight {
     }
 
     pub(super) fn term_at(&self, index: u64) -> u64 {
-        match self.new_terms.iter().rfind(|first| first.index <= index) {
-            Some(first) => first.term,
-            None => self.header.before.term,
-        }
+        self.new_terms.iter().rfind(|first| first.index <= index).unwrap_or(&self.header.before).term
     }
 }
 

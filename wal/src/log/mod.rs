@@ -152,10 +152,10 @@ impl Wal {
 
     /// The id of the oldest segment that may have the entry at `index`.
     pub fn segment_of(&self, index: u64) -> u64 {
-        match self.segments.iter().find(|segment| segment.highest >= index) {
-            Some(segment) => segment.id,
-            None => self.tail.id,
-        }
+        self.segments
+            .iter()
+            .find(|segment| segment.highest >= index)
+            .map_or(self.tail.id, |segment| segment.id)
     }
 
     /// The bytes of the segments that a release before `indexes.end` frees, and one before `indexes.start` does not.

@@ -113,9 +113,7 @@ impl Wal {
         let mut headers = Vec::new();
         for segment in self.segments.iter().skip_while(|segment| segment.highest <= after) {
             // All these segments were started. With a later file named, a missing header is an error.
-            if let Some(header) = recovery.read_header(segment.id, Some(segment.id + 1))? {
-                headers.push(header);
-            }
+            headers.extend(recovery.read_header(segment.id, Some(segment.id + 1))?);
         }
 
         let mut next = after.max(summary.start.index) + 1;

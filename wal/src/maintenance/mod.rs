@@ -40,10 +40,7 @@ enum Next {
 
 impl Next {
     fn preallocate(allocator: &mut SegmentAllocator, id: u64) -> Next {
-        match allocator.preallocate(id) {
-            Ok(preallocated) => Next::Ready(preallocated),
-            Err(_) => Next::Failed(id),
-        }
+        allocator.preallocate(id).map_or(Next::Failed(id), Next::Ready)
     }
 }
 

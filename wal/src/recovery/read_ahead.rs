@@ -48,10 +48,7 @@ pub(super) fn jobs(headers: &Headers, after: Option<u64>) -> Vec<Job<'_>> {
     let newest = headers.newest();
     let last = started.len() - 1;
     let first_needed = started.iter().position(|header| header.id >= newest.oldest).unwrap_or(last);
-    let first_urgent = match after {
-        None => last,
-        Some(after) => first_to_stream(started, after),
-    };
+    let first_urgent = after.map_or(last, |after| first_to_stream(started, after));
 
     let segment_job = |at: usize| {
         let successor = match started.get(at + 1) {

@@ -97,10 +97,7 @@ impl Recovery<'_> {
         };
 
         let failure = lock(&reading.failure).take();
-        match failure {
-            Some(error) => Err(error),
-            None => Ok(result),
-        }
+        failure.map_or(Ok(result), Err)
     }
 }
 

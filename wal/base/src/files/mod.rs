@@ -90,16 +90,9 @@ pub fn marker(data_dir: &Path) -> PathBuf {
 /// Earlier releases wrote the marker beside `member/`. That one is kept and locked too, so that such a release can open
 /// the directory again, but not at the same time.
 pub fn markers(data_dir: &Path) -> Vec<PathBuf> {
-    let mut markers = Vec::new();
-    let earlier = data_dir.join(MARKER);
-    if earlier.is_file() {
-        markers.push(earlier);
-    }
-    let current = marker(data_dir);
-    if contents::exists(&current) {
-        markers.push(current);
-    }
-    markers
+    let earlier = Some(data_dir.join(MARKER)).filter(|path| path.is_file());
+    let current = Some(marker(data_dir)).filter(|path| contents::exists(path));
+    earlier.into_iter().chain(current).collect()
 }
 
 /// The engine's file.

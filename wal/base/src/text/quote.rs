@@ -2,6 +2,19 @@
 
 use std::fmt::Write;
 
+/// The letter after the backslash of each short escape sequence, and the byte that it stands for.
+const SHORT_ESCAPES: [(u8, u8); 9] = [
+    (b'"', b'"'),
+    (b'\\', b'\\'),
+    (b'a', 0x07),
+    (b'b', 0x08),
+    (b'f', 0x0c),
+    (b'n', b'\n'),
+    (b'r', b'\r'),
+    (b't', b'\t'),
+    (b'v', 0x0b),
+];
+
 /// `%q` of these bytes.
 pub fn quote(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() + 2);
@@ -19,20 +32,8 @@ pub fn quote(bytes: &[u8]) -> String {
 }
 
 fn push_escaped(out: &mut String, c: char) {
-    let short = match c {
-        '"' => "\\\"",
-        '\\' => "\\\\",
-        '\x07' => "\\a",
-        '\x08' => "\\b",
-        '\x0c' => "\\f",
-        '\n' => "\\n",
-        '\r' => "\\r",
-        '\t' => "\\t",
-        '\x0b' => "\\v",
-        _ => "",
-    };
-    if !short.is_empty() {
-        out.push_str(short);
+    if let Some(&(letter, _)) = SHORT_ESCAPES.iter().find(|(_, byte)| char::from(*byte) == c) {
+        out.extend(['\\', char::from(letter)]);
     } else if is_printable(c) {
         out.push(c);
     } else {
@@ -91,16 +92,7 @@ fn unquote_double(mut rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
 /// Decodes one escape sequence. `text` starts after the backslash.
 fn unescape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
     let (&kind, rest) = text.split_first()?;
-    let simple = match kind {
-        b'a' => 0x07,
-        b'b' => 0x08,
-        b'f' => 0x0c,
-        b'n' => b'\n',
-        b'r' => b'\r',
-        b't' => b'\t',
-        b'v' => 0x0b,
-        b'\\' => b'\\',
-        b'"' => b'"',
+    let (byte, rest) = match kind {
         b'u' | b'U' => {
             let digits = if kind == b'u' { 4 } else { 8 };
             let (code, rest) = split_number(rest, digits, 16)?;
@@ -108,19 +100,11 @@ fn unescape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
             out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
             return Some(rest);
         }
-        b'x' => {
-            let (code, rest) = split_number(rest, 2, 16)?;
-            out.push(u8::try_from(code).ok()?);
-            return Some(rest);
-        }
-        b'0'..=b'7' => {
-            let (code, rest) = split_number(text, 3, 8)?;
-            out.push(u8::try_from(code).ok()?);
-            return Some(rest);
-        }
-        _ => return None,
+        b'x' => split_number(rest, 2, 16)?,
+        b'0'..=b'7' => split_number(text, 3, 8)?,
+        _ => (SHORT_ESCAPES.iter().find(|(letter, _)| *letter == kind)?.1.into(), rest),
     };
-    out.push(simple);
+    out.push(u8::try_from(byte).ok()?);
     Some(rest)
 }
 

@@ -163,10 +163,7 @@ impl<T> Future for Call<T> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
         let mut cell = lock(&self.0);
         cell.waker = Some(context.waker().clone());
-        match cell.result.take() {
-            Some(result) => Poll::Ready(result),
-            None => Poll::Pending,
-        }
+        cell.result.take().map_or(Poll::Pending, Poll::Ready)
     }
 }
 
