@@ -7,17 +7,16 @@ use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::batch::{Entry, HardState, Metadata, Position, TornTail};
+use crate::batch::{Entry, HardState, Metadata, Position, Terms, TornTail};
 use crate::error::Error;
 use crate::io::{Access, Io};
 use crate::reader::EntryReader;
 use crate::recovery::reading::ReadRequest;
 use crate::recovery::scan::{Frame, Successor, valid_frames};
 use crate::recovery::{Keep, RecoveredState, Recovery};
+use crate::segment::Name;
 use crate::segment::lanes::ForeignSectors;
-use crate::segment::name::Name;
 use crate::segment::sector::offset_of;
-use crate::terms::Terms;
 
 /// The memory of the entries that [`Summary::entries`] reads at a time.
 const READ_BYTES: u64 = 4 << 20;

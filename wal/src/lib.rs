@@ -162,7 +162,6 @@ mod batch;
 mod compression;
 mod compression_policy;
 mod depth;
-pub mod design;
 mod encoding;
 mod error;
 mod inspect;
@@ -179,7 +178,6 @@ mod segment;
 mod stats;
 mod sync;
 mod tail;
-mod terms;
 mod write;
 
 pub use batch::{Batch, Entry, HardState, Metadata, Position, Recovered, TornTail, append_cost};
@@ -206,3 +204,26 @@ pub use recovery::streaming::RecoveredBatch;
 pub use scrub::{Scrub, ScrubProgress};
 pub use stats::{Histogram, NextSegment, Stats};
 pub use write::Write;
+
+pub mod design {
+    //! How the log works inside. These modules have only documentation, and the crate's front page comes before them.
+    //!
+    //! | page | subject | source |
+    //! |---|---|---|
+    //! | [`mod@format`] | the bytes of a segment | `src/segment` |
+    //! | [`appending`] | one append, from the call to the sync | `src/log` |
+    //! | [`recovery`] | opening a log after a crash | `src/recovery` |
+    //! | [`maintenance`] | preallocating and recycling files | `src/maintenance` |
+
+    #[doc = include_str!("log/README.md")]
+    pub mod appending {}
+
+    #[doc = include_str!("segment/README.md")]
+    pub mod format {}
+
+    #[doc = include_str!("maintenance/README.md")]
+    pub mod maintenance {}
+
+    #[doc = include_str!("recovery/README.md")]
+    pub mod recovery {}
+}

@@ -14,9 +14,9 @@ use crate::error::{Corruption, Error, Evidence};
 use crate::io::{Access, AlignedBuffer, File, Io};
 use crate::monitor::SyncMonitor;
 use crate::recovery::Recovery;
+use crate::segment::Name;
 use crate::segment::frame::{ChainEnd, FrameHasher, FrameHeader};
 use crate::segment::header::SegmentHeader;
-use crate::segment::name::Name;
 use crate::segment::sector::{BLOCK, LANE, SECTOR, Stamp, classify_stamp, offset_of};
 
 /// The maximum size of one read, so that appends do not wait long behind it.

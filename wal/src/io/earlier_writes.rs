@@ -21,7 +21,7 @@ use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::{Io as _, OsIo, system};
-use crate::segment::name::Name;
+use crate::segment::Name;
 
 const POLLS_PER_SECOND: u64 = 200;
 

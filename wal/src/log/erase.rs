@@ -13,7 +13,7 @@ use super::Wal;
 use super::prepare::Content;
 use crate::batch::{Entry, Position};
 use crate::error::Error;
-use crate::segment::name::Name;
+use crate::segment::Name;
 
 /// [`Wal::erase`] needs a few steps, unless its writes find no space.
 const MAX_STEPS: u32 = 16;

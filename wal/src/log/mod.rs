@@ -28,7 +28,7 @@ pub use open::exists;
 pub use unopened::UnopenedLog;
 pub use unsynced::UnsyncedEntries;
 
-use crate::batch::{Entry, HardState, Metadata, Position};
+use crate::batch::{Entry, HardState, Metadata, Position, Terms};
 use crate::compression::CompressionFilter;
 use crate::compression_policy::CompressionPolicy;
 use crate::depth::DepthPolicy;
@@ -42,7 +42,6 @@ use crate::recovery::SegmentInfo;
 use crate::stats::{Histogram, NextSegment, Stats};
 use crate::sync::lock;
 use crate::tail::Tail;
-use crate::terms::Terms;
 
 /// A write-ahead log, open for appending. See the crate's documentation.
 ///
@@ -152,10 +151,8 @@ impl Wal {
 
     /// The id of the oldest segment that may have the entry at `index`.
     pub fn segment_of(&self, index: u64) -> u64 {
-        self.segments
-            .iter()
-            .find(|segment| segment.highest >= index)
-            .map_or(self.tail.id, |segment| segment.id)
+        let oldest = self.segments.iter().find(|segment| segment.highest >= index);
+        oldest.map_or(self.tail.id, |segment| segment.id)
     }
 
     /// The bytes of the segments that a release before `indexes.end` frees, and one before `indexes.start` does not.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::mutants::fault;
 
 use super::{Counters, UnopenedLog, Wal};
-use crate::batch::{Metadata, Position, Recovered};
+use crate::batch::{Metadata, Position, Recovered, Terms};
 use crate::compression_policy::CompressionPolicy;
 use crate::depth::{DepthPolicy, WriteDepth};
 use crate::encoding::FrameEncoder;
@@ -19,11 +19,10 @@ use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
 use crate::recovery::headers::NextFile;
 use crate::recovery::scan::Scanned;
 use crate::recovery::{RecoveredState, SegmentInfo};
+use crate::segment::Name;
 use crate::segment::header::{MAX_METADATA, SegmentHeader};
-use crate::segment::name::Name;
 use crate::segment::sector::{BLOCK, block_offset};
 use crate::tail::Tail;
-use crate::terms::Terms;
 use crate::write::{OutgoingFrame, Timer};
 
 const FIRST_SEGMENT: u64 = 1;

@@ -12,9 +12,9 @@ use std::time::{Duration, SystemTime};
 use super::Wal;
 use crate::error::Error;
 use crate::io::{Access, AlignedBuffer};
+use crate::segment::Name;
 use crate::segment::frame::{self, FrameHeader};
 use crate::segment::header::SegmentHeader;
-use crate::segment::name::Name;
 use crate::segment::sector::{BLOCK, LANE, block_offset, offset_of};
 
 /// A shorter time between two writes is no pause.

@@ -7,13 +7,12 @@ use base::mutants::fault;
 use super::in_flight::{Encoding, InFlight};
 use super::rotate::SegmentEnd;
 use super::{Wal, check_consecutive};
-use crate::batch::{Batch, Entry, HardState, Position};
+use crate::batch::{Batch, Entry, HardState, Position, runs};
 use crate::depth::{MAX_WRITES_IN_FLIGHT, Overlap};
 use crate::encoding::{DeferredFrame, DeferredInput, FramePlan};
 use crate::error::Error;
 use crate::segment::frame::{self, FrameHeader};
 use crate::segment::payload::Payload;
-use crate::terms::runs;
 use crate::write::{OutgoingFrame, Timer, Write};
 
 /// Encoding a frame of up to this length takes no longer than deferring it. It is never compressed.

@@ -7,10 +7,9 @@ use base::mutants::fault;
 
 use super::prepare::Content;
 use super::{Wal, check_consecutive};
-use crate::batch::{Entry, HardState, Position};
+use crate::batch::{Entry, HardState, Position, Terms, runs};
 use crate::error::Error;
 use crate::sync::lock;
-use crate::terms::{Terms, runs};
 
 impl Wal {
     /// Releases the segments whose entries are all before `index`. They are recycled once the next frame or seal has

@@ -14,7 +14,7 @@ use super::state::AllocatorState;
 use super::{Failure, SYNC, step};
 use crate::io::{Access, File, Io, Method, Overwriting};
 use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
-use crate::segment::name::Name;
+use crate::segment::Name;
 use crate::segment::sector::BLOCK;
 use crate::stats::NextSegment;
 

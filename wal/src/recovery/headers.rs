@@ -8,9 +8,9 @@ use crate::batch::{Metadata, Position};
 use crate::error::{Error, Evidence};
 use crate::io::{Access, AlignedBuffer};
 use crate::segment::MAX_EXTENDED_BYTES;
+use crate::segment::Name;
 use crate::segment::header::{FIRST_FRAME_POSITION, NotAHeader, SegmentHeader, VERSION};
 use crate::segment::lanes::{ForeignSectors, Lanes};
-use crate::segment::name::Name;
 use crate::segment::sector::{BLOCK, LANE, Stamp};
 
 /// The ids in a directory's file names, in ascending order.

@@ -20,11 +20,10 @@ pub(crate) use replay::{Keep, SegmentInfo};
 use scan::{Scanned, Successor};
 use streaming::BatchConsumer;
 
-use crate::batch::{Entry, HardState, Metadata, Position, TornTail};
+use crate::batch::{Entry, HardState, Metadata, Position, Terms, TornTail};
 use crate::error::Error;
 use crate::io::{Access, Io};
 use crate::segment::header::SegmentHeader;
-use crate::terms::Terms;
 
 /// Reads a directory, and never writes. With `Access::Write` it syncs the newest segment before reading it.
 pub(crate) struct Recovery<'a> {

@@ -12,8 +12,8 @@ use base::threads::Kind;
 use super::Recovery;
 use crate::error::Error;
 use crate::io::{Access, AlignedBuffer, File, Method};
+use crate::segment::Name;
 use crate::segment::lanes::{ForeignSectors, Lanes, PART_BYTES, Part};
-use crate::segment::name::Name;
 use crate::segment::sector::BLOCK;
 use crate::sync::lock;
 

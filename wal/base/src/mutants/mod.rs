@@ -8,24 +8,18 @@
 
 mod engine;
 mod historical;
-mod library;
-mod operations;
 mod raft;
 mod server;
 mod wal;
-mod witness;
 
-pub use engine::{EngineFault, ExclusiveFault, ShortcutFault};
+pub use engine::{CommitFault, EngineFault, ExclusiveFault, SharingFault, ShortcutFault, TransactionFault};
 pub use historical::{MUTANTS, Mutant};
-pub use library::{CommitFault, SharingFault, TransactionFault};
-pub use operations::{BackupFault, FreezeFault, OperatorFault};
-pub use raft::{DriverFault, FailoverFault};
+pub use raft::{DriverFault, FailoverFault, ProbeFault, ReplicaFault, TakeoverFault, WitnessFault};
 pub use server::{
-    ActivityFault, AdmissionFault, ApplyFault, AuditFault, BatchFault, CancellationFault, LoopFault,
-    WatchFault,
+    ActivityFault, AdmissionFault, ApplyFault, AuditFault, BackupFault, BatchFault, CancellationFault,
+    FreezeFault, LoopFault, OperatorFault, WatchFault,
 };
 pub use wal::{ErasureFault, ReplayFault, WalFault};
-pub use witness::{ProbeFault, ReplicaFault, TakeoverFault, WitnessFault};
 
 pub use crate::fault;
 
