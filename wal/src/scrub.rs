@@ -14,9 +14,9 @@ use crate::error::{Corruption, Error, Evidence};
 use crate::io::{Access, AlignedBuffer, File, Io};
 use crate::monitor::SyncMonitor;
 use crate::recovery::Recovery;
+use crate::segment::Name;
 use crate::segment::frame::{ChainEnd, FrameHasher, FrameHeader};
 use crate::segment::header::SegmentHeader;
-use crate::segment::name::Name;
 use crate::segment::sector::{BLOCK, LANE, SECTOR, Stamp, classify_stamp, offset_of};
 
 /// The maximum size of one read, so that appends do not wait long behind it.
@@ -86,10 +86,8 @@ impl Scrub {
         let max_bytes = (max_bytes / BLOCK as u64).max(1) * BLOCK as u64;
         while progress.bytes < max_bytes && !progress.round_done {
             let max_len = (max_bytes - progress.bytes).min(CHUNK_BYTES as u64) as usize;
-            let segment = match &self.cursor {
-                Some(cursor) => cursor.header.id,
-                None => self.monitor.oldest(),
-            };
+            let segment =
+                self.cursor.as_ref().map_or_else(|| self.monitor.oldest(), |cursor| cursor.header.id);
             match self.verify_chunk(segment, max_len, &mut progress.bytes) {
                 Ok(done) => progress.round_done = done,
                 Err(error) => {

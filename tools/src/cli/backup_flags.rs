@@ -2,19 +2,16 @@
 
 use features::backup::{Archive, Key, Location};
 
-use super::{Exit, Flag, Invocation, Kind, note};
+use super::{Exit, Flag, Flags, Invocation, note, switch, text_flag};
 
 pub(crate) const URL: Flag =
-    Flag::new("backup-url", Kind::Text(""), "Directory or URL of the backup, as configured on the members");
-pub(crate) const KEY_FILE: Flag =
-    Flag::new("backup-key-file", Kind::Text(""), "File with the key of an encrypted backup");
+    text_flag("backup-url", "Directory or URL of the backup, as configured on the members");
+pub(crate) const KEY_FILE: Flag = text_flag("backup-key-file", "File with the key of an encrypted backup");
 pub(crate) const CA_FILE: Flag =
-    Flag::new("backup-ca-file", Kind::Text(""), "PEM file of the CAs that the object store is verified with");
-pub(crate) const IGNORE_CLOCK_JUMPS: Flag = Flag::new(
-    "ignore-clock-jumps",
-    Kind::Bool(false),
-    "Take --to-time as the member's clock showed it, even if that clock jumped",
-);
+    text_flag("backup-ca-file", "PEM file of the CAs that the object store is verified with");
+pub(crate) const HISTORY: Flag = text_flag("history", "The history of the backup, if it has several");
+pub(crate) const IGNORE_CLOCK_JUMPS: Flag =
+    switch("ignore-clock-jumps", "Take --to-time as the member's clock showed it, even if that clock jumped");
 
 /// The command must have the first three flags, and `--history`.
 pub(crate) fn open(invocation: &Invocation<'_>) -> Result<Archive, Exit> {
@@ -39,4 +36,13 @@ pub(crate) fn open_for_times(invocation: &Invocation<'_>) -> Result<Archive, Exi
 
 pub(crate) fn bad_flag(flag: &str) -> impl Fn(features::backup::Error) -> Exit {
     move |error| Exit::bad_args(format_args!("--{flag}: {error}"))
+}
+
+/// Fails if a flag of the backup is given without its URL.
+pub(crate) fn require_url(flags: &Flags) -> Result<(), Exit> {
+    let of_backup = ["backup-key-file", "backup-ca-file", "history", "ignore-clock-jumps"];
+    match of_backup.into_iter().find(|name| flags.is_changed(name) && !flags.is_changed("backup-url")) {
+        Some(name) => Err(Exit::bad_args(format_args!("--{name} needs --backup-url"))),
+        None => Ok(()),
+    }
 }

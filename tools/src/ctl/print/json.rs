@@ -5,12 +5,14 @@
 
 use std::io::{self, Write};
 use std::sync::LazyLock;
+use std::time::SystemTime;
 
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use chrono::{DateTime, SecondsFormat, Utc};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
 use serde::{Serialize, Serializer};
@@ -18,7 +20,7 @@ use serde_json::Value;
 use serde_json::ser::Formatter;
 use server_base::protojson;
 
-use super::{Access, ClusterChange, Output, Style, pb};
+use super::{ClusterChange, Output, Style, pb};
 
 /// The test `generated` of `graven-api` writes the file.
 static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
@@ -72,7 +74,7 @@ pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
 }
 
 /// An object of strings, in this order. Includes the newline.
-pub(crate) fn object_of_texts<'a>(fields: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+pub(super) fn object_of_texts<'a>(fields: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     line(&Json::Object(fields.map(|(name, text)| (name, plain(text))).collect()), Ids::Numbers)
 }
 
@@ -90,17 +92,14 @@ fn convert(output: &Output, ids: Ids) -> Json<'_> {
         Output::Put(response) => message("etcdserverpb.PutResponse", response),
         Output::Del(response) => del(response),
         Output::Txn(response) => txn(response),
-        Output::Watch(report) => {
-            let events = report.events.iter().flatten().map(|event| message("mvccpb.Event", event));
-            Json::Object(vec![
-                ("Header", message("etcdserverpb.ResponseHeader", &report.header.unwrap_or_default())),
-                ("Events", if report.events.is_some() { Json::List(events.collect()) } else { null() }),
-                ("CompactRevision", plain(report.compact_revision)),
-                ("Canceled", plain(report.canceled)),
-                ("Created", plain(false)),
-                ("CancelReason", plain(&*report.cancel_reason)),
-            ])
-        }
+        Output::Watch(response) => Json::Object(vec![
+            ("Header", message("etcdserverpb.ResponseHeader", &response.header.unwrap_or_default())),
+            ("Events", list_or_null(&response.events, |event| message("mvccpb.Event", event))),
+            ("CompactRevision", plain(response.compact_revision)),
+            ("Canceled", plain(response.canceled)),
+            ("Created", plain(false)),
+            ("CancelReason", plain(&*response.cancel_reason)),
+        ]),
         Output::Grant(pb::LeaseGrantResponse { header, id, ttl, error }) => {
             embedding(header, vec![("ID", ids.lease(*id)), ("TTL", plain(*ttl)), ("Error", plain(&**error))])
         }
@@ -123,24 +122,12 @@ fn convert(output: &Output, ids: Ids) -> Json<'_> {
         Output::Revoke { response, .. } => message("etcdserverpb.LeaseRevokeResponse", response),
         Output::MemberList(response) => message("etcdserverpb.MemberListResponse", response),
         Output::Alarms(response) => message("etcdserverpb.AlarmResponse", response),
-        Output::Cluster { change, .. } => match change {
-            ClusterChange::Added(response) => message("etcdserverpb.MemberAddResponse", response),
-            ClusterChange::Members(response) => message("etcdserverpb.MemberListResponse", response),
-            ClusterChange::LeaderMoved(response) => message("etcdserverpb.MoveLeaderResponse", response),
-            ClusterChange::Downgrade(response) => message("etcdserverpb.DowngradeResponse", response),
-        },
-        Output::Access(access) => match access {
-            Access::Changed { header, .. } => with_header(header, Vec::new()),
-            Access::Status(response) => message("etcdserverpb.AuthStatusResponse", response),
-            Access::User { response, .. } => message("etcdserverpb.AuthUserGetResponse", response),
-            Access::Users(response) => message("etcdserverpb.AuthUserListResponse", response),
-            Access::Role { response, .. } => message("etcdserverpb.AuthRoleGetResponse", response),
-            Access::Roles(response) => message("etcdserverpb.AuthRoleListResponse", response),
-        },
+        Output::Cluster { change, .. } => encoded(change.encode()),
+        Output::Access(access) => encoded(access.encode()),
         Output::Health(all) => list_or_null(all, |health| {
             let mut fields = vec![
                 ("endpoint", plain(&*health.endpoint)),
-                ("health", plain(health.healthy)),
+                ("health", plain(health.error.is_empty())),
                 ("took", plain(&*health.took)),
             ];
             fields.extend(Some(("error", plain(&*health.error))).filter(is_set));
@@ -215,19 +202,19 @@ fn is_set((_, value): &Field<'_>) -> bool {
 }
 
 fn message<'a>(name: &'static str, message: &impl Message) -> Json<'a> {
-    Json::Message(name, message.encode_to_vec().into())
+    encoded((name, message.encode_to_vec()))
+}
+
+fn encoded<'a>((name, bytes): (&'static str, Vec<u8>)) -> Json<'a> {
+    Json::Message(name, bytes.into())
 }
 
 fn plain<'a>(value: impl Into<Value>) -> Json<'a> {
     Json::Plain(value.into())
 }
 
-fn null<'a>() -> Json<'a> {
-    Json::Plain(Value::Null)
-}
-
 fn list_or_null<'a, T>(items: &'a [T], convert: impl Fn(&'a T) -> Json<'a>) -> Json<'a> {
-    if items.is_empty() { null() } else { Json::List(items.iter().map(convert).collect()) }
+    if items.is_empty() { plain(Value::Null) } else { Json::List(items.iter().map(convert).collect()) }
 }
 
 /// The form of the ids of clusters, members and leases.
@@ -263,5 +250,38 @@ impl Formatter for IdFormatter {
 
     fn write_i64<W: Write + ?Sized>(&mut self, out: &mut W, number: i64) -> io::Result<()> {
         if self.follows_id_name { write!(out, "\"{number:016x}\"") } else { write!(out, "{number}") }
+    }
+}
+
+/// A log line for stderr in etcd's format. Includes the newline. Omits `logger` if it is empty.
+pub(crate) fn log_line(level: &str, logger: &str, message: &str, fields: &[(&str, &str)]) -> String {
+    let time = timestamp(SystemTime::now());
+    let logger = (!logger.is_empty()).then_some(("logger", logger));
+    let head = [("level", level), ("ts", &time)].into_iter().chain(logger).chain([("msg", message)]);
+    object_of_texts(head.chain(fields.iter().copied()))
+}
+
+/// UTC with microseconds.
+fn timestamp(time: SystemTime) -> String {
+    DateTime::<Utc>::from(time).to_rfc3339_opts(SecondsFormat::Micros, true)
+}
+
+#[cfg(test)]
+mod tests {
+
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+
+    #[test]
+    fn timestamps() {
+        for (seconds, expected) in [
+            (0, "1970-01-01T00:00:00.000000Z"),
+            (951_782_400, "2000-02-29T00:00:00.000000Z"),
+            (1_763_690_357, "2025-11-21T01:59:17.000000Z"),
+            (4_107_542_399, "2100-02-28T23:59:59.000000Z"),
+        ] {
+            assert_eq!(timestamp(UNIX_EPOCH + Duration::from_secs(seconds)), expected);
+        }
     }
 }

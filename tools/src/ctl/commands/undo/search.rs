@@ -11,15 +11,13 @@ use server_base::admin_api::gravenpb::recorder_client::RecorderClient;
 use server_base::admin_api::gravenpb::{RecordRequest, RevisionTimesRequest};
 use server_base::kubernetes::{Change, Deletion, DeletionId, Detail, Finder, Found, Previous};
 
-use super::identity::is_compacted;
 use super::objects::Nearby;
 use super::pages::Pages;
 use super::rejected;
 use super::source::Source;
 use crate::cli::{Exit, Flags, Invocation, Progress, backup_flags, note, printable};
 use crate::ctl::client::Retry;
-use crate::ctl::commands::backup_log;
-use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
+use crate::ctl::commands::history::{Events, Prefix, Replayed, backup_log, revision_of};
 use crate::ctl::range::Extent;
 
 pub(super) const BACKUP_FLAGS: [&str; 3] = ["backup-url", "backup-key-file", "backup-ca-file"];
@@ -51,7 +49,7 @@ impl<'a> Search<'a, '_> {
         let (start, is_given) =
             ((after - MARGIN_REVISIONS).max(1), self.invocation.flags.is_changed("backup-url"));
         let mut base = None;
-        if is_compacted(self.keys, after.max(1)) && self.find_backup() {
+        if self.keys.is_compacted(after.max(1)) && self.find_backup() {
             match self.oldest_state(start, after) {
                 Ok(source) => base = Some(source),
                 Err(exit) if is_given => return Err(exit),
@@ -79,7 +77,7 @@ impl<'a> Search<'a, '_> {
     pub(super) fn state_before(&mut self, id: DeletionId) -> Result<Source, Exit> {
         if id.revision > self.keys.header()?.revision {
             Err(unknown(id))
-        } else if !is_compacted(self.keys, id.revision - 1) {
+        } else if !self.keys.is_compacted(id.revision - 1) {
             Ok(Source::of_cluster(id.revision - 1))
         } else if self.find_backup() {
             Source::open(self.invocation, self.keys, Target::Revision(id.revision - 1), self.progress)
@@ -166,7 +164,7 @@ impl<'a> Search<'a, '_> {
     /// The backup's state at `revision`, or the first one after it. If possible, no gap follows up to `needed`.
     fn oldest_state(&mut self, revision: i64, needed: i64) -> Result<Source, Exit> {
         let (archive, own) = (backup_flags::open(self.invocation)?, self.keys.header()?.cluster_id);
-        backup_log::of_cluster(&archive, self.keys)?;
+        backup_log(&archive, self.keys)?;
         let ranges =
             archive.ranges().into_iter().filter(|range| !range.is_gap && range.to.revision >= revision);
         let ranges = ranges.filter(|range| archive.cluster_id(&range.history) == Some(own));
@@ -205,7 +203,7 @@ impl<'a> Search<'a, '_> {
                 _ if compacted <= after => reader.read_cluster(after, end)?,
                 Some(base) => {
                     let archive = backup_flags::open(self.invocation)?;
-                    let log = backup_log::of_cluster(&archive, self.keys)?;
+                    let log = backup_log(&archive, self.keys)?;
                     reader.read_backup(&log, base, &mut written, after..=end)?;
                 }
                 None => reader.gaps.push(after + 1..=end),
@@ -303,7 +301,7 @@ fn unknown(id: DeletionId) -> Exit {
 
 /// The cluster's compact revision, if it is above `revision`.
 fn compact_revision(keys: &Prefix<'_>, revision: i64) -> Result<i64, Exit> {
-    if !is_compacted(keys, revision) {
+    if !keys.is_compacted(revision) {
         return Ok(0);
     }
     Ok(match keys.replay(0, revision + 1, Events::Deletions, |_| Ok(()))? {

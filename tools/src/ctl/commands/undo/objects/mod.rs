@@ -8,7 +8,7 @@
 //!
 //! - Each object that was deleted around the deletion is restored or listed: `nearby`.
 //! - What a restored object refers to exists, or comes back before it: `needs`.
-//! - The undo could read all that these two rules depend on: `unchecked`.
+//! - The undo could read all that these two rules depend on: `checks::unchecked`.
 //!
 //! # Why controllers neither duplicate nor delete objects
 //!
@@ -44,7 +44,6 @@ mod plan;
 mod registry;
 mod report;
 mod restore;
-mod unchecked;
 mod volumes;
 
 use std::time::Duration;
@@ -59,9 +58,9 @@ pub(super) use volumes::advise_on_volumes;
 
 use super::rejected;
 use super::report::Report;
-use super::scope::{Exclusion, duration};
+use super::scope::Exclusion;
 use super::source::Source;
-use crate::cli::{Exit, Flag, Flags, Kind, printable, write_err};
+use crate::cli::{Exit, Flag, Flags, Kind, duration, printable, write_err};
 use crate::ctl::commands::history::Prefix;
 
 pub(super) const REGISTRY_PREFIX: Flag =

@@ -9,15 +9,13 @@ use features::backup::Target;
 use prost::Message as _;
 use server_base::kubernetes::DeletionId;
 
-use super::super::identity::is_compacted;
 use super::super::search::Search;
 use super::super::source::Source;
 use super::object::{Metadata, Object};
 use super::registry::Registry;
 use super::{Objects, States, rejected};
-use crate::cli::{Exit, Invocation, Progress, backup_flags};
-use crate::ctl::commands::backup_log;
-use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
+use crate::cli::{Exit, Invocation, backup_flags};
+use crate::ctl::commands::history::{Events, Prefix, Replayed, backup_log, revision_of};
 
 /// The backup is searched backward, in ranges of revisions that double from this length.
 const FIRST_SEARCH_REVISIONS: i64 = 10_000;
@@ -63,9 +61,9 @@ pub(in super::super) fn find_deletion(
     let has_source = ["backup-url", "snapshot"].iter().any(|name| search.invocation.flags.is_changed(name));
     let is_active =
         Registry::current(key, &objects.root)?.get_key(&key.key)?.is_some_and(|now| !now.is_terminating());
-    let source = match state_before_deletion(search.invocation, objects, key, search.progress) {
-        Err(_) if !has_source && !is_active && is_compacted(key, 1) && search.find_backup() => {
-            state_before_deletion(search.invocation, objects, key, search.progress)?
+    let source = match state_before_deletion(search, objects, key) {
+        Err(_) if !has_source && !is_active && key.is_compacted(1) && search.find_backup() => {
+            state_before_deletion(search, objects, key)?
         }
         result => result?,
     };
@@ -89,18 +87,18 @@ pub(in super::super) fn find_deletion(
 
 /// Opens the state just before the last deletion began.
 fn state_before_deletion(
-    invocation: &Invocation<'_>,
+    search: &mut Search<'_, '_>,
     objects: &Objects,
     key: &Prefix<'_>,
-    progress: &mut Progress,
 ) -> Result<Source, Exit> {
+    let Search { invocation, progress, .. } = search;
     if invocation.flags.is_changed("snapshot") {
         return state_in_snapshot(Source::open(invocation, key, Target::Newest, progress)?, objects, key);
     }
     progress.line(|| "searching for the deletion".to_owned());
-    let (name, mut began) = (objects.name(), search(invocation, objects, key)?);
+    let (name, mut began) = (objects.name(), last_deletion(invocation, objects, key)?);
     loop {
-        if !invocation.flags.is_changed("backup-url") && is_compacted(key, began - 1) {
+        if !invocation.flags.is_changed("backup-url") && key.is_compacted(began - 1) {
             return Err(rejected(format_args!(
                 "namespace {name} was deleted at revision {began} or earlier, and the state before that is compacted: \
                  add --backup-url or --snapshot"
@@ -149,7 +147,7 @@ fn state_in_snapshot(mut source: Source, objects: &Objects, key: &Prefix<'_>) ->
 }
 
 /// A revision of the last deletion.
-fn search(invocation: &Invocation<'_>, objects: &Objects, key: &Prefix<'_>) -> Result<i64, Exit> {
+fn last_deletion(invocation: &Invocation<'_>, objects: &Objects, key: &Prefix<'_>) -> Result<i64, Exit> {
     let (name, current) = (objects.name(), Registry::current(key, &objects.root)?);
     let (mut tracker, object) = (Tracker::default(), current.get_key(&key.key)?);
     let compacted = replay(key, 0, current.revision, |event| tracker.add(event))?;
@@ -166,7 +164,7 @@ fn search(invocation: &Invocation<'_>, objects: &Objects, key: &Prefix<'_>) -> R
     let mut advice = "check the name and --registry-prefix".to_owned();
     if invocation.flags.is_changed("backup-url") {
         let archive = backup_flags::open(invocation)?;
-        let log = backup_log::of_cluster(&archive, key)?;
+        let log = backup_log(&archive, key)?;
         // etcd's compaction may have removed a deletion at the compact revision itself.
         let (mut until, mut length) = (compacted + 1, FIRST_SEARCH_REVISIONS);
         while until > 1 {

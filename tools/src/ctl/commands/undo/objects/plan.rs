@@ -6,14 +6,14 @@ use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use server_base::kubernetes::{Deletion, DeletionId};
 
-use super::super::plan::is_alive;
+use super::super::plan::has_expired;
 use super::super::rerun::quote;
 use super::super::scope::Exclusion;
 use super::namespace::Phase;
 use super::object::{Object, Owner, text};
 use super::registry::{Registry, Resource};
 use super::volumes::{self, CLAIMS, Needed, VOLUMES};
-use super::{Objects, States, allocations, checks, encrypted, nearby, needs, order, rejected, unchecked};
+use super::{Objects, States, allocations, checks, encrypted, nearby, needs, order, rejected};
 use crate::cli::{Exit, note, printable};
 
 const NAME_TAKEN: &str =
@@ -162,7 +162,7 @@ impl Plan {
         nearby::list(&mut plan, objects, current)?;
         plan.items.sort_by(|a, b| (a.stage, &a.object.kv.key).cmp(&(b.stage, &b.object.kv.key)));
         plan.compare_rest(objects, &found);
-        plan.unchecked = unchecked::find(&plan.items, objects, current)?;
+        plan.unchecked = checks::unchecked(&plan.items, objects, current)?;
         Ok(plan)
     }
 
@@ -347,9 +347,7 @@ impl Plan {
         for item in &mut self.items {
             if item.object.is_terminating() {
                 item.leave_out(Action::Obsolete, "it was already being deleted");
-            } else if item.object.kv.lease != 0
-                && !is_alive(current.session, &mut leases, item.object.kv.lease)?
-            {
+            } else if has_expired(current.session, &mut leases, item.object.kv.lease)? {
                 item.leave_out(Action::Obsolete, "its lease has expired");
             }
         }
