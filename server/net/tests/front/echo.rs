@@ -397,13 +397,17 @@ impl Stream for EchoStream {
                 drop(self.gate.lock());
                 work_longer_than_a_turn();
             }
-            b"pieces" => {
+            message @ (b"pieces" | b"interrupted" | b"unfinished") => {
                 let mut head = Frame::build(out.buffer());
                 head.buffer().put_u8(b'a');
                 let head = head.finish_before_pieces(2);
                 out.send(head);
                 out.send(Frame::piece("b".into()));
-                out.send(Frame::piece("c".into()));
+                match message {
+                    b"interrupted" => out.finish(TIMEOUT),
+                    b"unfinished" => out.finish(Status::OK),
+                    _ => out.send(Frame::piece("c".into())),
+                }
             }
             message if let Some(length) = message.strip_prefix(b"large ") => {
                 EchoStream::send_text(out, &vec![b'l'; str::from_utf8(length).unwrap().parse().unwrap()]);

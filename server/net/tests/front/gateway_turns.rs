@@ -1,6 +1,6 @@
 //! No stream of the gateway keeps the other connections of its loop waiting, on any transport.
 
-use std::io::{BufReader, Read, Write};
+use std::io::{BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::Ordering;
 
@@ -139,6 +139,41 @@ fn a_large_message_is_converted_in_pieces() {
             received.extend(bytes.iter().filter(|byte| b"<>!".contains(byte)));
         }
         assert!(received.starts_with(b"<><><>!"), "{transport:?}: {}", received.escape_ascii());
+    }
+}
+
+#[test]
+fn a_stream_that_ends_between_pieces_does_not_end_in_order() {
+    for request in ["interrupted\n", "unfinished\n"] {
+        let server = server_with_one_loop();
+        let [mut http1, mut http2, mut websocket] = TRANSPORTS.map(|transport| {
+            let mut socket = transport.open(&server);
+            transport.send(&mut socket, request);
+            socket
+        });
+
+        let mut text = String::new();
+        http1.read_to_string(&mut text).unwrap();
+        assert!(text.contains("<b>") && !text.ends_with("\r\n0\r\n\r\n"), "{text:?}");
+
+        loop {
+            let (header, _) = next_frame(&mut http2).unwrap();
+            if header.kind == kind::RST_STREAM {
+                break;
+            }
+            assert!(header.stream == 0 || header.flags & flag::END_STREAM == 0, "{request}");
+        }
+
+        // Only the first byte of a last fragment or of a close frame has the high bit: the rest is short, and ASCII.
+        let mut bytes = Vec::new();
+        websocket.read_to_end(&mut bytes).unwrap();
+        assert!(bytes.starts_with(b"HTTP/1.1 101") && bytes.is_ascii(), "{}", bytes.escape_ascii());
+
+        let mut old = TcpStream::connect(server.address).unwrap();
+        old.set_read_timeout(Some(harness::test_support::TIMEOUT)).unwrap();
+        let head = format!("POST /lines HTTP/1.0\r\nContent-Length: {}\r\n\r\n", request.len());
+        old.write_all((head + request).as_bytes()).unwrap();
+        assert_eq!(old.read_to_end(&mut bytes).unwrap_err().kind(), ErrorKind::ConnectionReset);
     }
 }
 

@@ -39,6 +39,8 @@ pub(crate) enum ResponsePart {
     First(HttpResponse),
     More(Bytes),
     End,
+    /// The response stops within a message. The transport must not end it in order, or a client could take it as whole.
+    Broken,
 }
 
 /// Carries one call over HTTP/1.1, HTTP/2 or WebSocket.
@@ -129,6 +131,8 @@ pub(crate) struct GatewayCall<'a> {
     has_handled_events: bool,
     head_sent: bool,
     finished: bool,
+    /// The call has ended within a message.
+    is_broken: bool,
     /// Set from the start of the call to its end.
     active: Option<ActiveCall>,
     timer: Pin<Box<Sleep>>,
@@ -181,6 +185,7 @@ impl<'a> GatewayCall<'a> {
             has_handled_events: false,
             head_sent: false,
             finished: false,
+            is_broken: false,
             active: None,
             timer: Box::pin(sleep_until(now.into())),
         };
@@ -242,7 +247,7 @@ impl<'a> GatewayCall<'a> {
 
     /// Whether the last part of the response has ended within a message.
     pub(crate) fn is_inside_message(&self) -> bool {
-        self.large_response.is_some() || self.missing_bytes > 0
+        self.large_response.is_some() || self.missing_bytes > 0 || self.is_broken
     }
 
     /// Whether the call has all its requests, so that `push_input` discards its bytes.
@@ -342,6 +347,7 @@ impl<'a> GatewayCall<'a> {
         }
         // The head is sent, so an error can only follow the incomplete body.
         Poll::Ready(ResponsePart::More(text.unwrap_or_else(|status| {
+            self.is_broken = true;
             self.finish(&status);
             self.form.end(&status).body
         })))
@@ -380,7 +386,7 @@ impl<'a> GatewayCall<'a> {
     /// Also `None` if it has taken a piece, which is then in `large_response`.
     fn take_part(&mut self) -> Option<ResponsePart> {
         if self.finished {
-            return Some(ResponsePart::End);
+            return Some(if self.is_broken { ResponsePart::Broken } else { ResponsePart::End });
         }
         if self.sending.is_empty() {
             self.sending.extend(self.state.outbox.drain(..));
@@ -414,7 +420,7 @@ impl<'a> GatewayCall<'a> {
         self.finish(&status);
         let response = match self.unary_response.take() {
             Some(frame) if status.code == Code::Ok => self.convert(frame),
-            _ if self.head_sent && status.code == Code::Ok => return Some(ResponsePart::End),
+            _ if self.head_sent && status.code == Code::Ok => return self.take_part(),
             _ => self.form.end(&status),
         };
         Some(if self.head_sent {
@@ -430,7 +436,7 @@ impl<'a> GatewayCall<'a> {
         self.leave_stage();
         self.end(status);
         self.finished = true;
-        self.missing_bytes = 0;
+        self.is_broken |= self.missing_bytes > 0;
     }
 
     /// Converts a message, or only the start of a large one.

@@ -4,8 +4,10 @@ use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::Body;
@@ -39,7 +41,7 @@ impl<'c> GatewayTransport<'c> for Http1Gateway<'c> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             while let Poll::Ready(part) = self.call.poll_next(self.out.len(), cx) {
-                if self.put(part) {
+                if self.put(part)? {
                     return Poll::Ready(Ok(()));
                 }
             }
@@ -104,10 +106,10 @@ impl Http1Gateway<'_> {
     }
 
     /// Encodes a part of the response. Returns whether it was the last.
-    fn put(&mut self, part: ResponsePart) -> bool {
+    fn put(&mut self, part: ResponsePart) -> io::Result<bool> {
         // Unread body bytes would be parsed as the next request.
         let keeps = self.keep_alive && self.body == Body::Done;
-        match part {
+        Ok(match part {
             ResponsePart::Whole(response) => {
                 self.keep_alive = keeps;
                 append_head(&mut self.out, &response, BodyFraming::Length(response.body.len()), keeps);
@@ -132,7 +134,17 @@ impl Http1Gateway<'_> {
                 self.keep_alive = keeps;
                 true
             }
-        }
+            // The connection closes without the last chunk.
+            ResponsePart::Broken if self.supports_chunked => {
+                self.keep_alive = false;
+                true
+            }
+            // In HTTP/1.0 a close ends the body, so only a reset is an error.
+            ResponsePart::Broken => {
+                SockRef::from(&*self.stream).set_linger(Some(Duration::ZERO))?;
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
+        })
     }
 
     fn put_chunk(&mut self, body: &[u8]) {

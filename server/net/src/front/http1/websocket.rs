@@ -83,6 +83,7 @@ impl<'c> WebSocketGateway<'c> {
     fn put(&mut self, part: ResponsePart) -> Result<bool, Error> {
         let (mut text, ends) = match part {
             ResponsePart::End => return Ok(true),
+            ResponsePart::Broken => return Err(Error::Io(io::ErrorKind::ConnectionAborted.into())),
             ResponsePart::More(body) => (body, false),
             ResponsePart::First(response) => (response.body, false),
             ResponsePart::Whole(response) => (response.body, true),

@@ -323,6 +323,10 @@ impl<'a> GatewayTransport<'a> for Http2Gateway<'a> {
             while !self.finished
                 && let Poll::Ready(part) = self.call.poll_next(self.queued_bytes, cx)
             {
+                if matches!(part, ResponsePart::Broken) {
+                    // Dropping the exchange resets the stream.
+                    return Poll::Ready(());
+                }
                 self.put(part);
             }
             let has_sent = self.send(cx);
@@ -359,7 +363,7 @@ impl<'a> Http2Gateway<'a> {
     fn put(&mut self, part: ResponsePart) {
         self.finished = matches!(part, ResponsePart::End | ResponsePart::Whole(_));
         let body = match part {
-            ResponsePart::End => return,
+            ResponsePart::End | ResponsePart::Broken => return,
             ResponsePart::More(body) => body,
             ResponsePart::First(response) | ResponsePart::Whole(response) => {
                 self.exchange.send_head(plain_head(&response, self.finished.then_some(response.body.len())));
