@@ -138,10 +138,10 @@ impl KeyStore {
     /// One of several hosts must first respond to an empty transaction. A login would wait long for a frozen host.
     async fn dial(&self, first: usize, skipped: usize) -> Result<(Channel, usize), Problem> {
         if self.credentials.user.is_some() && !self.service.endpoints.iter().all(|url| is_private(url)) {
-            return Err(Problem::Invalid(
-                "the password of --witness-user would cross the network in plain text: use an https URL for the witness"
-                    .to_owned(),
-            ));
+            let why = "the witness is not used, because its http URL would send the password of --witness-user to \
+                       another machine in plain text. Serve its store with TLS; then, while both members run, `gravenctl \
+                       witness remove` if the cluster has this witness, and `gravenctl witness add` with an https URL";
+            return Err(Problem::Invalid(why.to_owned()));
         }
         let endpoint = self.endpoint(first + skipped);
         let channel = self.service.channel_with_flags("witness", endpoint);
@@ -305,7 +305,11 @@ mod tests {
         let login =
             Credentials { user: Some("site".into()), password: Some("secret".into()), ..Default::default() };
         let problem = KeyStore::new(&[endpoint], "/key", &login).read().await.unwrap_err();
-        assert!(problem.to_string().contains("in plain text"), "{problem}");
+        for part in
+            ["in plain text", "`gravenctl witness remove`", "`gravenctl witness add` with an https URL"]
+        {
+            assert!(problem.to_string().contains(part), "{problem}");
+        }
         listener.set_nonblocking(true).unwrap();
         listener.accept().unwrap_err();
     }
