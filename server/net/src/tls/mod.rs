@@ -17,6 +17,7 @@ mod keys;
 mod p521;
 mod pem;
 pub(crate) mod revocable;
+mod server_name;
 mod signature;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -39,7 +40,7 @@ use rustls::ClientConfig;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
-pub use trust::server_name;
+pub use server_name::server_name;
 pub use verify::verify_handshake_signature;
 pub use x509::{Certificate, revoked_serials};
 
