@@ -164,7 +164,7 @@ impl Plan<'_> {
         compacted: Compacted,
         progress: &mut dyn FnMut(u64),
     ) -> Result<Restored> {
-        let mut replay = Replay::new(store, self.target, &self.history.timeline)?;
+        let mut replay = Replay::new(store, self.target, &self.history.timeline);
         let (mut sizes, mut done) = (self.objects.iter().map(|(_, bytes)| *bytes), 0_u64);
         let applied = fetch_each(self.remote, self.history(), &self.objects, &mut |name, contents| {
             replay.apply_object(self.history(), name, &contents?)?;

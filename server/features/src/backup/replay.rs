@@ -42,8 +42,8 @@ pub(crate) struct Replay<'s> {
 }
 
 impl<'s> Replay<'s> {
-    pub(crate) fn new(store: &'s mut Store, target: Target, timeline: &'s Timeline) -> Result<Self> {
-        Ok(Replay {
+    pub(crate) fn new(store: &'s mut Store, target: Target, timeline: &'s Timeline) -> Self {
+        Replay {
             store,
             writer: RestoreWriter::start(),
             target,
@@ -52,7 +52,7 @@ impl<'s> Replay<'s> {
             last_record: None,
             is_done: false,
             name: String::new(),
-        })
+        }
     }
 
     pub(crate) fn apply_object(&mut self, history: &str, name: Name, mut contents: &[u8]) -> Result<()> {

@@ -74,8 +74,6 @@ pub(crate) fn require(is_valid: bool, rule: std::fmt::Arguments<'_>) -> Result<(
     if is_valid { Ok(()) } else { Err(Status::new(Code::InvalidArgument, format!("graven: {rule}"))) }
 }
 
-/// The part of the readable keys that a query covers.
-///
 /// The parts of `readable` that have the prefix and are not before `start`.
 pub(crate) fn narrow(readable: &[KeyRange], prefix: &[u8], start: &Bytes) -> Vec<KeyRange> {
     let wanted = KeyRange::prefix(prefix);

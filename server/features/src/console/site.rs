@@ -62,6 +62,7 @@ impl Site {
     }
 
     /// The path of each call of the page.
+    #[cfg(any(test, feature = "testing"))]
     pub fn call_paths() -> impl Iterator<Item = String> {
         CALLS.iter().map(|(name, _)| format!("{ROOT}/api/{name}"))
     }

@@ -74,6 +74,7 @@ pub fn add_transfers(troubles: &mut Vec<Trouble>, stated: impl IntoIterator<Item
 
 impl Cluster {
     /// The findings, worst first.
+    #[cfg(any(test, feature = "testing"))]
     pub fn diagnose(&self) -> Vec<Finding> {
         self.troubles(None, &[]).into_iter().map(|trouble| trouble.finding).collect()
     }

@@ -9,10 +9,8 @@ use server_base::allocator::Trimmer;
 use server_base::pflag::{FlagError, Flags};
 use tokio::runtime::{Builder, Handle};
 
-use crate::proxy::Error;
 use crate::proxy::config::{DEFINITIONS, Definition, GATEWAY};
-use crate::proxy::gateway::Gateway;
-use crate::proxy::grpc::GrpcProxy;
+use crate::proxy::{Error, gateway, grpc};
 
 /// What a command line asks for.
 #[derive(Debug)]
@@ -35,12 +33,7 @@ pub struct Command {
 }
 
 /// A running proxy.
-pub struct Proxy(Running);
-
-enum Running {
-    Gateway(Gateway),
-    Grpc(GrpcProxy),
-}
+pub struct Proxy(Box<dyn FnOnce() + Send>);
 
 /// Parses the arguments after the name of the binary.
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Parsed {
@@ -77,8 +70,8 @@ impl Command {
     pub fn start(&self, loops: usize, on_ready: &dyn Fn()) -> Result<Proxy, Error> {
         let runtime = start_io_thread()?;
         Ok(Proxy(match self.definition.name {
-            GATEWAY => Running::Gateway(Gateway::start(&self.flags, &runtime, on_ready)?),
-            _ => Running::Grpc(GrpcProxy::start(&self.flags, &runtime, loops, on_ready)?),
+            GATEWAY => Box::new(gateway::start(&self.flags, &runtime, on_ready)?),
+            _ => Box::new(grpc::start(&self.flags, &runtime, loops, on_ready)?),
         }))
     }
 }
@@ -86,16 +79,12 @@ impl Command {
 impl Proxy {
     /// Stops accepting clients. The gRPC proxy also waits for the calls in flight. The process must exit afterward.
     pub fn stop(self) {
-        match self.0 {
-            Running::Gateway(gateway) => gateway.stop(),
-            Running::Grpc(proxy) => proxy.stop(),
-        }
+        self.0();
     }
 }
 
-/// The thread that runs a proxy's connections to members, and its periodic work.
-///
-/// Starts the thread, which runs until the process exits. Other threads may use `Handle::block_on`.
+/// Starts the thread for a proxy's connections to members and its periodic work. It runs until the process exits. Other
+/// threads may use `Handle::block_on`.
 fn start_io_thread() -> Result<Handle, Error> {
     let runtime = Builder::new_current_thread().enable_io().enable_time().build().map_err(Error::Thread)?;
     let handle = runtime.handle().clone();
@@ -111,8 +100,6 @@ fn start_io_thread() -> Result<Handle, Error> {
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The work that a proxy repeats without a request.
-///
 /// Returns freed memory to the system, and starts the threads that jobs wait for. It never returns.
 async fn run_periodic_work() {
     let mut trimmer = Trimmer::default();

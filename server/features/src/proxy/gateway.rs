@@ -12,7 +12,6 @@ use server_base::pflag::Flags;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -25,10 +24,6 @@ const FALLBACK_RETRY_DELAY: Duration = Duration::from_secs(300);
 const TCP_KEEPALIVE: Duration = Duration::from_secs(15);
 /// For each direction of a connection.
 const BUFFER_BYTES: usize = 32 << 10;
-
-pub(crate) struct Gateway {
-    accepting: JoinHandle<()>,
-}
 
 struct Remotes {
     all: Vec<Remote>,
@@ -43,40 +38,38 @@ struct Remote {
     is_active: AtomicBool,
 }
 
-impl Gateway {
-    pub(crate) fn start(flags: &Flags, runtime: &Handle, on_ready: &dyn Fn()) -> Result<Gateway, Error> {
-        let retry_delay = config::duration(flags, "retry-delay")?.unwrap_or(FALLBACK_RETRY_DELAY);
-        let endpoints = config::endpoints(flags, runtime, || {
-            let files =
-                net::tls::Settings { cacert: config::path(flags, "trusted-ca-file"), ..Default::default() };
-            files.config().map(Arc::new).map_err(|error| Error::flag("trusted-ca-file", error))
-        })?;
-        let remote = |endpoint: &config::Endpoint| match &endpoint.address.place {
-            Target::Host(authority) => Ok(Remote::new(authority, endpoint.priority, endpoint.weight)),
-            Target::Socket(_) => {
-                Err(Error::flag("endpoints", format!("{:?} is not HOST:PORT", endpoint.url)))
-            }
-        };
-        let all = endpoints.iter().map(remote).collect::<Result<Vec<_>, _>>()?;
-        on_ready();
-        let (listener, address) = config::bind("listen-addr", flags.text("listen-addr"))?;
-        config::reject_loop(address, &endpoints)?;
-        let _entered = runtime.enter();
-        let listener = listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener));
-        let listener = listener.map_err(|error| Error::flag("listen-addr", reason(&error)))?;
-        let listed = serde_json::Value::from_iter(all.iter().map(|remote| &*remote.authority)).to_string();
-        let remotes = Arc::new(Remotes { all, retry_delay, turn: AtomicUsize::new(0) });
-        for index in 0..remotes.all.len() {
-            runtime.spawn(Arc::clone(&remotes).reactivate(index));
-        }
-        info!(%address, "listening for gateway client requests");
-        info!(endpoints = listed.as_bytes(), "ready to proxy client requests");
-        Ok(Gateway { accepting: runtime.spawn(accept(listener, remotes)) })
+/// Returns the function that stops the gateway.
+pub(crate) fn start(
+    flags: &Flags,
+    runtime: &Handle,
+    on_ready: &dyn Fn(),
+) -> Result<impl FnOnce() + use<>, Error> {
+    let retry_delay = config::duration(flags, "retry-delay")?.unwrap_or(FALLBACK_RETRY_DELAY);
+    let endpoints = config::endpoints(flags, runtime, || {
+        let files =
+            net::tls::Settings { cacert: config::path(flags, "trusted-ca-file"), ..Default::default() };
+        files.config().map(Arc::new).map_err(|error| Error::flag("trusted-ca-file", error))
+    })?;
+    let remote = |endpoint: &config::Endpoint| match &endpoint.address.place {
+        Target::Host(authority) => Ok(Remote::new(authority, endpoint.priority, endpoint.weight)),
+        Target::Socket(_) => Err(Error::flag("endpoints", format!("{:?} is not HOST:PORT", endpoint.url))),
+    };
+    let all = endpoints.iter().map(remote).collect::<Result<Vec<_>, _>>()?;
+    on_ready();
+    let (listener, address) = config::bind("listen-addr", flags.text("listen-addr"))?;
+    config::reject_loop(address, &endpoints)?;
+    let _entered = runtime.enter();
+    let listener = listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener));
+    let listener = listener.map_err(|error| Error::flag("listen-addr", reason(&error)))?;
+    let listed = serde_json::Value::from_iter(all.iter().map(|remote| &*remote.authority)).to_string();
+    let remotes = Arc::new(Remotes { all, retry_delay, turn: AtomicUsize::new(0) });
+    for index in 0..remotes.all.len() {
+        runtime.spawn(Arc::clone(&remotes).reactivate(index));
     }
-
-    pub(crate) fn stop(self) {
-        self.accepting.abort();
-    }
+    info!(%address, "listening for gateway client requests");
+    info!(endpoints = listed.as_bytes(), "ready to proxy client requests");
+    let accepting = runtime.spawn(accept(listener, remotes));
+    Ok(move || accepting.abort())
 }
 
 async fn accept(listener: TcpListener, remotes: Arc<Remotes>) {

@@ -24,9 +24,9 @@ mod traffic;
 
 use bytes::Bytes;
 pub use clients::{ConnectionId, Watchers};
-pub use diagnostic_record::{
-    DiagnosticRecord, Figure, Figures, fuzz_record, record_examples, restrict_record,
-};
+pub use diagnostic_record::{DiagnosticRecord, Figure, Figures, restrict_record};
+#[cfg(any(test, feature = "testing"))]
+pub use diagnostic_record::{fuzz_record, record_examples};
 use engine::{End, KeyRange};
 pub use limits::{
     MAX_SAMPLED_KEY_BYTES, check_clients, check_record, check_space, check_times, check_traffic,

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::str::SplitWhitespace;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
-use base::threads::{Kind, Pool};
+use base::threads::{Kind, Pool, lock};
 use tokio::sync::watch;
 
 type Addresses = io::Result<Vec<SocketAddr>>;
@@ -58,7 +58,7 @@ fn join_lookup(
     resolve: impl FnOnce(&str) -> Addresses + Send + 'static,
 ) -> watch::Receiver<Option<Addresses>> {
     static PENDING: Mutex<BTreeMap<String, watch::Receiver<Option<Addresses>>>> = Mutex::new(BTreeMap::new());
-    let pending = || PENDING.lock().unwrap_or_else(PoisonError::into_inner);
+    let pending = || lock(&PENDING);
     let (authority, (sender, own)) = (authority.to_owned(), watch::channel(None));
     let lookup = pending().entry(authority.clone()).or_insert_with(|| own.clone()).clone();
     if lookup.same_channel(&own) {
@@ -121,9 +121,7 @@ fn address_in_line(line: &str, name: &str) -> Option<IpAddr> {
 
 const DNS_PORT: u16 = 53;
 
-/// `/etc/resolv.conf`, read as Go's resolver reads it.
-///
-/// The name servers and the search rules.
+/// The name servers and the search rules of `/etc/resolv.conf`, read as Go's resolver reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvConf {
     /// Never empty.

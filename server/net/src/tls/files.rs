@@ -171,8 +171,6 @@ pub enum KeyPairError {
 
 /// Pairs a certificate chain with its private key, by the rules and with the error texts of Go's `tls.X509KeyPair`.
 ///
-/// Parses a certificate chain and its private key.
-///
 /// # Errors
 /// If either is missing or malformed, or they do not match.
 pub fn parse_key_pair(certificate: &[u8], key: &[u8]) -> Result<CertifiedKey, KeyPairError> {

@@ -107,9 +107,7 @@ const TELETEX_STRING: u8 = 0x14;
 const IA5_STRING: u8 = 0x16;
 const BMP_STRING: u8 = 0x1e;
 
-/// The subject and issuer names of certificates.
-///
-/// The attributes of a name, each with its OID and its value.
+/// The attributes of a subject's or an issuer's name, each with its OID and its value.
 pub(crate) struct Attributes<'a>(Vec<(&'a [u8], Element<'a>)>);
 
 impl<'a> Attributes<'a> {

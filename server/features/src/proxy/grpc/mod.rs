@@ -48,69 +48,62 @@ const MIN_PING_INTERVAL: Duration = Duration::from_secs(10);
 /// grpc-go's limit for a request, which etcd's proxy keeps.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 
-pub(crate) struct GrpcProxy {
-    loops: Loops,
-    address: String,
-    registration: Option<Registration>,
-    runtime: Handle,
-}
-
-impl GrpcProxy {
-    pub(crate) fn start(
-        flags: &Flags,
-        runtime: &Handle,
-        loops: usize,
-        on_ready: &dyn Fn(),
-    ) -> Result<GrpcProxy, Error> {
-        reject_experimental(flags)?;
-        let member_list = MemberList::from_flags(flags)?;
-        let sync_interval = config::duration(flags, "endpoints-auto-sync-interval")?;
-        let cache = Cache::new(config::duration(flags, "cache-max-age")?);
-        let client_options = client_options(flags)?;
-        let server_options = server_options(flags, client_options.max_send_bytes)?;
-        let endpoints = config::endpoints(flags, runtime, || client_options.tls.config())?;
-        let tls = config::server_tls(flags)?;
-        if let Some(task) = tls.as_ref().and_then(|tls| tls.close_untrusted_connections()) {
-            runtime.spawn(task);
-        }
-        let security = tls.map_or(Security::Plain, Security::Tls);
-        on_ready();
-        let (socket, address) = config::bind("listen-addr", flags.text("listen-addr"))?;
-        config::reject_loop(address, &endpoints)?;
-        let mut listeners = Vec::from_iter(metrics_listener(flags, &security)?);
-        listeners.push(Listener { socket: socket.into(), serves: Protocols::EVERYTHING, security });
-        let address = address.to_string();
-        info!(address, "listening for gRPC proxy client requests");
-
-        let _entered = runtime.enter();
-        let upstream = Upstream::start(client_options, endpoints);
-        let namespace = Namespace::new(flags.text("namespace"));
-        let context = Arc::new(Context::new(upstream, namespace, cache, runtime.clone()));
-        let prepared = Loops::prepare(loops);
-        let counters = Arc::new(Counters::new(loops));
-        let router = Router::new(
-            Arc::clone(&context),
-            member_list.clone(),
-            prepared.completions(),
-            Arc::clone(&counters),
-        );
-        let loops =
-            prepared.start(server_options, listeners, Arc::new(router), counters).map_err(Error::Thread)?;
-        if let Some(interval) = sync_interval {
-            runtime.spawn(members::sync_endpoints(Arc::clone(&context.upstream), interval));
-        }
-        let registration = member_list.and_then(|list| list.register(context));
-        info!(address, "started gRPC proxy");
-        Ok(GrpcProxy { loops, address, registration, runtime: runtime.clone() })
+/// Returns the function that stops the proxy.
+pub(crate) fn start(
+    flags: &Flags,
+    runtime: &Handle,
+    loops: usize,
+    on_ready: &dyn Fn(),
+) -> Result<impl FnOnce() + use<>, Error> {
+    reject_experimental(flags)?;
+    let member_list = MemberList::from_flags(flags)?;
+    let sync_interval = config::duration(flags, "endpoints-auto-sync-interval")?;
+    let cache = Cache::new(config::duration(flags, "cache-max-age")?);
+    let client_options = client_options(flags)?;
+    let server_options = server_options(flags, client_options.max_send_bytes)?;
+    let endpoints = config::endpoints(flags, runtime, || client_options.tls.config())?;
+    let tls = config::server_tls(flags)?;
+    if let Some(task) = tls.as_ref().and_then(|tls| tls.close_untrusted_connections()) {
+        runtime.spawn(task);
     }
+    let security = tls.map_or(Security::Plain, Security::Tls);
+    on_ready();
+    let (socket, address) = config::bind("listen-addr", flags.text("listen-addr"))?;
+    config::reject_loop(address, &endpoints)?;
+    let mut listeners = Vec::from_iter(metrics_listener(flags, &security)?);
+    listeners.push(Listener { socket: socket.into(), serves: Protocols::EVERYTHING, security });
+    let address = address.to_string();
+    info!(address, "listening for gRPC proxy client requests");
 
-    pub(crate) fn stop(self) {
-        if let Some(registration) = self.registration {
-            self.runtime.block_on(registration.end());
-        }
-        self.loops.stop(STOP_GRACE);
-        info!(address = self.address, "stop listening gRPC proxy client requests");
+    let _entered = runtime.enter();
+    let context = Arc::new(Context {
+        upstream: Upstream::start(client_options, endpoints),
+        namespace: Namespace::new(flags.text("namespace")),
+        cache,
+        metrics: Arc::default(),
+        runtime: runtime.clone(),
+        pending_bytes: Arc::new(Semaphore::new(MAX_PENDING_BYTES)),
+        stalled_streams: Arc::new(Semaphore::new(MAX_STALLED_STREAMS)),
+    });
+    let prepared = Loops::prepare(loops);
+    let counters = Arc::new(Counters::new(loops));
+    let router =
+        Router::new(Arc::clone(&context), member_list.clone(), prepared.completions(), Arc::clone(&counters));
+    let loops =
+        prepared.start(server_options, listeners, Arc::new(router), counters).map_err(Error::Thread)?;
+    if let Some(interval) = sync_interval {
+        runtime.spawn(members::sync_endpoints(Arc::clone(&context.upstream), interval));
     }
+    let registration = member_list.and_then(|list| list.register(context));
+    info!(address, "started gRPC proxy");
+    let runtime = runtime.clone();
+    Ok(move || {
+        if let Some(registration) = registration {
+            runtime.block_on(registration.end());
+        }
+        loops.stop(STOP_GRACE);
+        info!(address, "stop listening gRPC proxy client requests");
+    })
 }
 
 fn reject_experimental(flags: &Flags) -> Result<(), Error> {
@@ -197,20 +190,6 @@ struct Context {
     runtime: Handle,
     pending_bytes: Arc<Semaphore>,
     stalled_streams: Arc<Semaphore>,
-}
-
-impl Context {
-    fn new(upstream: Arc<Upstream>, namespace: Namespace, cache: Cache, runtime: Handle) -> Context {
-        Context {
-            upstream,
-            namespace,
-            cache,
-            metrics: Arc::default(),
-            runtime,
-            pending_bytes: Arc::new(Semaphore::new(MAX_PENDING_BYTES)),
-            stalled_streams: Arc::new(Semaphore::new(MAX_STALLED_STREAMS)),
-        }
-    }
 }
 
 /// Frames a message without copying it.

@@ -29,7 +29,7 @@ use std::time::Duration;
 use base::threads::lock;
 use block_file::{BlockFile, Entry, FreeSpace, THIS_RUN};
 pub use figures::{Figure, Figures};
-use format::{BLOCK_BYTES, Frame, Header, Kind, MAX_DETAIL_BYTES, MAX_SOURCE_BYTES, MAX_TEXT_BYTES, Run};
+use format::{Frame, Header, Kind, MAX_DETAIL_BYTES, MAX_SOURCE_BYTES, MAX_TEXT_BYTES, Run};
 use net::front::grpc::{Code, Method};
 use prost::Message;
 pub use report::restrict_record;
@@ -381,15 +381,15 @@ fn shortened(text: &str, max_bytes: usize) -> String {
     if text.len() <= max_bytes {
         return text.to_owned();
     }
-    let end = (0..=max_bytes - 3).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
-    format!("{}...", &text[..end])
+    format!("{}...", &text[..text.floor_char_boundary(max_bytes - 3)])
 }
 
 /// For the fuzz test: builds a response from any bytes as blocks, whose checksums it corrects.
+#[cfg(any(test, feature = "testing"))]
 pub fn fuzz_record(bytes: &[u8]) {
     let mut entries = Vec::new();
-    for chunk in bytes.chunks(BLOCK_BYTES) {
-        let mut block = [0; BLOCK_BYTES];
+    for chunk in bytes.chunks(format::BLOCK_BYTES) {
+        let mut block = [0; format::BLOCK_BYTES];
         block[..chunk.len()].copy_from_slice(chunk);
         format::set_checksum(&mut block);
         entries.extend(format::decode_block(&block).map(|(header, body)| Entry::in_memory(header, body)));
@@ -403,6 +403,7 @@ pub fn fuzz_record(bytes: &[u8]) {
 }
 
 /// For the fuzz test: a valid block of each kind, without the zeros at its end.
+#[cfg(any(test, feature = "testing"))]
 pub fn record_examples() -> Vec<Vec<u8>> {
     let mut frame = Frame { at_ms: 2500, loads: vec![Default::default(); 2], ..Frame::default() };
     frame.figures.add(Figure::Requests, "Put", 7);

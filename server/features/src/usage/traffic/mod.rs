@@ -163,8 +163,6 @@ const MAX_CHOSEN_DEPTH: usize = 8;
 /// A sample with the number of its step.
 type Timed = (usize, Sample);
 
-/// Groups samples into the rows of a report.
-///
 /// The busiest rows, and the sum of all samples.
 fn group_into_rows(
     samples: &[Timed],

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
 use server_base::grpc::{Code, Status};
 
 use super::budget::MemoryBudget;
@@ -59,7 +60,7 @@ impl Counters {
             methods: Box::new(std::array::from_fn(|_| MethodCells::default())),
             received_bytes: AtomicU64::new(0),
             sent_bytes: AtomicU64::new(0),
-            durations: self.has_durations.then(Box::default),
+            durations: self.has_durations.then(|| Box::new(std::array::from_fn(|_| Cells::default()))),
         }
     }
 
@@ -215,7 +216,7 @@ impl GrpcShard {
     pub(crate) fn handled(&self, method: Method, code: Code, started_at: Instant) {
         add(&self.methods[method as usize].handled[code as usize], 1);
         if let Some(durations) = &self.durations {
-            durations.add(method, started_at.elapsed());
+            durations[method as usize].add(started_at.elapsed());
         }
     }
 }
@@ -260,7 +261,7 @@ impl ClientRequests {
     }
 
     fn for_version(&self, version: &str) -> Arc<[Counts]> {
-        let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut versions = lock(&self.versions);
         let known = versions.contains_key(version);
         let fits = version.len() <= MAX_VERSION_BYTES && versions.len() < MAX_CLIENT_VERSIONS;
         let label = if known || fits { version } else { "other" };
@@ -270,7 +271,7 @@ impl ClientRequests {
 
     fn render(&self, out: &mut String) {
         let name = "etcd_server_client_requests_total";
-        let versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        let versions = lock(&self.versions);
         write_header(out, name, "The total number of client requests per client version.");
         for (version, counts) in &*versions {
             let version = version.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
@@ -307,9 +308,7 @@ const NAME: &str = "grpc_server_handling_seconds";
 /// Bucket upper bounds in milliseconds: the defaults of the Prometheus client libraries.
 const BOUNDS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
 
-struct Durations {
-    methods: [Cells; METHODS],
-}
+type Durations = [Cells; METHODS];
 
 #[derive(Default)]
 struct Cells {
@@ -318,17 +317,10 @@ struct Cells {
     nanos: AtomicU64,
 }
 
-impl Default for Durations {
-    fn default() -> Durations {
-        Durations { methods: std::array::from_fn(|_| Cells::default()) }
-    }
-}
-
-impl Durations {
-    fn add(&self, method: Method, elapsed: Duration) {
-        let cells = &self.methods[method as usize];
-        add(&cells.buckets[BOUNDS.partition_point(|bound| Duration::from_millis(*bound) < elapsed)], 1);
-        add(&cells.nanos, u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
+impl Cells {
+    fn add(&self, elapsed: Duration) {
+        add(&self.buckets[BOUNDS.partition_point(|bound| Duration::from_millis(*bound) < elapsed)], 1);
+        add(&self.nanos, u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
     }
 }
 
@@ -343,7 +335,7 @@ fn render_durations(loops: &[&Durations], out: &mut String) {
          # TYPE {NAME} histogram"
     );
     for method in exported_methods() {
-        let cells = || loops.iter().map(|durations| &durations.methods[method as usize]);
+        let cells = || loops.iter().map(|durations| &durations[method as usize]);
         let labels = labels(method);
         let mut cumulative = 0;
         for bucket in 0..=BOUNDS.len() {

@@ -25,11 +25,11 @@ use super::frame::Frame;
 use super::gateway_codec::{GatewayCodec, GatewayRpc, LargeResponse, NEEDS_WHOLE_MESSAGES, PIECE_BYTES};
 use super::http_message::{HttpContext, HttpRequest, HttpResponse};
 use super::lifecycle::{
-    ActiveCall, CLIENT_CANCELED, Dispatch, Expiry, StreamEvent, StreamHandler, UnaryOutcome, start_span,
+    ActiveCall, CLIENT_CANCELED, Dispatch, Expiry, StreamEvent, StreamHandler, start_span,
 };
 use super::metadata::Metadata;
 use super::method::{Kind, Method};
-use super::service::{CallId, CallTimer, StreamState};
+use super::service::{CallId, CallTimer, Outcome, StreamState};
 use super::shortage::Wait;
 use super::turn::TimeSlice;
 
@@ -510,9 +510,12 @@ impl<'a> GatewayCall<'a> {
         if self.method.runs_as_stream() {
             return self.run_handler(StreamEvent::Message(message));
         }
-        match self.dispatch().unary(message, false, &CallTimer::default()) {
-            UnaryOutcome::Ready(result) => self.complete_unary(result),
-            UnaryOutcome::Pending(expiry) => self.stage = Stage::Pending(expiry),
+        let (call, deadline) = (self.dispatch(), self.metadata.deadline);
+        match call.run_unary(message, false, &CallTimer::default()) {
+            Outcome::Ready(result) => self.complete_unary(result),
+            Outcome::Pending(timeout) => {
+                self.stage = Stage::Pending(Expiry::new(timeout, deadline, call.now))
+            }
         }
     }
 

@@ -175,9 +175,7 @@ fn unescape(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The format of the `Date` header.
-///
-/// For example `Sun, 06 Nov 1994 08:49:37 GMT`.
+/// The format of the `Date` header, for example `Sun, 06 Nov 1994 08:49:37 GMT`.
 pub(crate) fn http_date(time: SystemTime) -> String {
     DateTime::<Utc>::from(time.max(UNIX_EPOCH)).format("%a, %d %b %Y %H:%M:%S GMT").to_string()
 }

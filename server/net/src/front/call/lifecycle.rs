@@ -218,11 +218,6 @@ pub(crate) struct Dispatch<'a> {
     pub(crate) now: Instant,
 }
 
-pub(crate) enum UnaryOutcome {
-    Ready(Result<Frame, Status>),
-    Pending(Expiry),
-}
-
 /// When a pending call fails if no completion arrives, and with which status.
 pub(crate) struct Expiry {
     pub(crate) at: Instant,
@@ -260,18 +255,7 @@ impl Expiry {
 }
 
 impl Dispatch<'_> {
-    /// Runs a unary call.
-    #[inline]
-    pub(crate) fn unary(self, request: Bytes, is_single_client: bool, timer: &CallTimer) -> UnaryOutcome {
-        match self.run_unary(request, is_single_client, timer) {
-            Outcome::Ready(response) => UnaryOutcome::Ready(response),
-            Outcome::Pending(timeout) => {
-                UnaryOutcome::Pending(Expiry::new(timeout, self.metadata.deadline, self.now))
-            }
-        }
-    }
-
-    /// Like `unary`, but does not move the result. The caller makes the [`Expiry`].
+    /// Runs a unary call. If it is pending, the caller makes the [`Expiry`].
     #[inline(always)]
     pub(crate) fn run_unary(&self, request: Bytes, is_single_client: bool, timer: &CallTimer) -> Outcome {
         self.with_call(is_single_client, timer, |call| self.event_loop.services.unary(call, request))

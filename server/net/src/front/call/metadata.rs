@@ -122,7 +122,8 @@ impl Metadata {
         Metadata { deadline: Some(deadline), ..Metadata::default() }
     }
 
-    /// Metadata with a token, for tests and for calls made inside the server.
+    /// Metadata with a token.
+    #[cfg(any(test, feature = "testing"))]
     pub fn with_token(token: HeaderValue) -> Metadata {
         Metadata { token: Some(token), ..Metadata::default() }
     }

@@ -13,9 +13,7 @@ pub(crate) use connection::serve;
 /// The maximum length of an incomplete chunk-size line or trailer line.
 const MAX_LINES: usize = 8 << 10;
 
-/// Incremental decoding of an HTTP/1.1 request body.
-///
-/// The decoder's state: what it expects next.
+/// What the incremental decoder of a request body expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Body {
     /// The remaining bytes of a body with `Content-Length`.

@@ -1,8 +1,9 @@
 //! The client side of TLS, for connections to peers.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use base::threads::lock;
 use rustls::ClientConfig;
 use tokio_rustls::TlsConnector;
 
@@ -88,7 +89,7 @@ impl Connector {
     }
 
     fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = lock(&self.loaded);
         let config = match &mut *loaded {
             Some(config) => config,
             None => loaded.insert(self.load()?),

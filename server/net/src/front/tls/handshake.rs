@@ -6,11 +6,12 @@ use std::io;
 use std::io::{ErrorKind, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use base::text::LogRateLimiter;
+use base::threads::lock;
 use rustls::server::{Accepted, Acceptor};
 use rustls::{Error, PeerMisbehaved};
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
@@ -170,7 +171,7 @@ impl Rejections {
     }
 
     pub(super) fn failed(&self) -> FailedHandshakes {
-        self.failed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.failed).clone()
     }
 
     fn record(&self, peer: Option<SocketAddr>, error: &io::Error) {
@@ -179,7 +180,7 @@ impl Rejections {
             return;
         }
         let error = crate::tls::io_error_text(error).chars().take(MAX_ERROR_CHARS).collect();
-        let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed = lock(&self.failed);
         failed.total += 1;
         if failed.last.len() == MAX_KEPT {
             failed.last.pop_front();

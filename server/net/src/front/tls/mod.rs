@@ -27,8 +27,9 @@ mod trust;
 mod verifier;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use base::threads::lock;
 pub use certificate_file::CertificateExpiry;
 use certificate_file::Purpose;
 pub use connector::{ConnectError, Connector};
@@ -177,7 +178,7 @@ impl Tls {
     /// Reloads changed files, and returns when the certificates in use expire.
     pub fn expiries(&self) -> Vec<CertificateExpiry> {
         self.config(Protocols::HTTP);
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = lock(&self.state);
         state.certified.expiries().chain(self.trust.iter().flat_map(|trust| trust.expiries())).collect()
     }
 
@@ -189,7 +190,7 @@ impl Tls {
     /// Reloads changed files and returns the configuration for a new connection. It offers HTTP/2 only if gRPC is
     /// served.
     fn config(&self, serves: Protocols) -> Arc<ServerConfig> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         let TlsState { certified, rules_version, config } = &mut *state;
         let rules = self.trust.as_ref().map(|trust| trust.rules().expect("`open` has loaded the files"));
         let version = rules.as_ref().map(|rules| rules.version);
@@ -208,7 +209,7 @@ impl Tls {
     /// Like `config`, for the handshakes of `invalid_server_name`. Their sessions are not resumed.
     fn config_for_invalid_server_name(&self, serves: Protocols) -> Result<Arc<ServerConfig>, TlsError> {
         let usual = self.config(serves);
-        let verifier = self.state.lock().unwrap_or_else(PoisonError::into_inner).config.verifier.clone();
+        let verifier = lock(&self.state).config.verifier.clone();
         let verifier = verifier.map(|verifier| Arc::new(verifier.restoring_server_name()));
         let provider = invalid_server_name::restoring_provider(usual.crypto_provider());
         let mut config = base_config(&self.settings, provider, verifier, Arc::clone(&usual.cert_resolver))?;

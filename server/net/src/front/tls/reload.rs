@@ -3,10 +3,11 @@
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use base::text::since_epoch;
+use base::threads::lock;
 use rustls::sign::CertifiedKey;
 
 use super::TlsError;
@@ -191,7 +192,7 @@ impl ClientCertificateMonitor {
 
     /// Reloads changed files, and returns when the certificates of the chain expire.
     pub fn expiries(&self) -> Vec<CertificateExpiry> {
-        let mut pair = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pair = lock(&self.0);
         pair.refresh("client certificate and key");
         pair.expiries().collect()
     }

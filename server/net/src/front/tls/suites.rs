@@ -14,10 +14,8 @@ pub enum Version {
 
 /// A cipher suite that Go knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Suite(Support);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Support {
+pub enum Suite {
+    /// One that can be negotiated.
     Supported(CipherSuite),
     /// With the suite's name.
     Unsupported(&'static str),
@@ -66,17 +64,14 @@ impl Suite {
     pub fn known_to_go(name: &str) -> Option<Suite> {
         let supported = SUPPORTED.iter().find(|(known, _)| *known == name);
         let unsupported = UNSUPPORTED.into_iter().find(|known| *known == name);
-        supported
-            .map(|(_, suite)| Support::Supported(*suite))
-            .or(unsupported.map(Support::Unsupported))
-            .map(Suite)
+        supported.map(|(_, suite)| Suite::Supported(*suite)).or(unsupported.map(Suite::Unsupported))
     }
 
     /// The suite's name, if it is not supported.
     pub fn unsupported_name(self) -> Option<&'static str> {
-        match self.0 {
-            Support::Supported(_) => None,
-            Support::Unsupported(name) => Some(name),
+        match self {
+            Suite::Supported(_) => None,
+            Suite::Unsupported(name) => Some(name),
         }
     }
 
@@ -91,7 +86,7 @@ pub(super) fn provider(chosen: &[Suite]) -> CryptoProvider {
     let mut provider = crate::tls::provider();
     if !chosen.is_empty() {
         let is_enabled = |suite: &SupportedCipherSuite| {
-            suite.tls13().is_some() || chosen.contains(&Suite(Support::Supported(suite.suite())))
+            suite.tls13().is_some() || chosen.contains(&Suite::Supported(suite.suite()))
         };
         provider.cipher_suites.retain(is_enabled);
     }

@@ -289,9 +289,7 @@ fn long_code(bits: u64) -> Option<(u8, u8)> {
     })
 }
 
-/// Decodes Huffman-coded strings with tables that are computed from the code lengths.
-///
-/// Appends the decoded bytes to `out`.
+/// Appends a Huffman-coded string to `out`, decoded with tables that are computed from the code lengths.
 fn decode_huffman(coded: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
     // The shortest code has five bits.
     out.reserve(coded.len() * 8 / 5);
