@@ -41,7 +41,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 pub use server_name::server_name;
-pub use verify::verify_handshake_signature;
+pub(crate) use verify::{offered_schemes, verify_handshake_signature};
 pub use x509::{Certificate, revoked_serials};
 
 /// The TLS settings of a client, named like etcdctl's flags.
@@ -83,7 +83,7 @@ impl Settings {
         let provider = Arc::new(provider);
         let identity = self.identity()?;
         let anchors = self.anchors()?;
-        let verifier = trust::verifier((!self.skip_verify).then_some(anchors), &provider);
+        let verifier = trust::verifier((!self.skip_verify).then_some(anchors));
         let Ok(builder) = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions)
         else {
             return Ok(None);
@@ -124,7 +124,7 @@ pub fn provider() -> CryptoProvider {
 pub fn server_verifier(
     cas: Vec<CertificateDer<'static>>,
 ) -> Arc<dyn rustls::client::danger::ServerCertVerifier> {
-    trust::verifier(Some(TrustAnchors::skipping_malformed(cas)), &provider())
+    trust::verifier(Some(TrustAnchors::skipping_malformed(cas)))
 }
 
 /// Loads the system's root certificates, and skips unreadable ones.

@@ -3,28 +3,23 @@
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, ProtocolVersion, SignatureScheme};
 
 use crate::tls::chain::{PresentedChain, Side, TrustAnchors};
 use crate::tls::server_name::host;
-use crate::tls::verify::verify_handshake_signature;
+use crate::tls::verify::{offered_schemes, verify_handshake_signature};
 
 /// Accepts certificates that these anchors have signed, or that are themselves anchors. With `None` it accepts any
 /// well-formed certificate, but the server must still prove that it has the private key.
-pub(super) fn verifier(
-    anchors: Option<TrustAnchors>,
-    provider: &CryptoProvider,
-) -> Arc<dyn ServerCertVerifier> {
-    Arc::new(Verifier { anchors, algorithms: provider.signature_verification_algorithms })
+pub(super) fn verifier(anchors: Option<TrustAnchors>) -> Arc<dyn ServerCertVerifier> {
+    Arc::new(Verifier { anchors })
 }
 
 #[derive(Debug)]
 struct Verifier {
     /// `None` skips the verification.
     anchors: Option<TrustAnchors>,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -50,7 +45,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_handshake_signature(ProtocolVersion::TLSv1_2, message, certificate, signed, &self.algorithms)
+        verify_handshake_signature(ProtocolVersion::TLSv1_2, message, certificate, signed)
     }
 
     fn verify_tls13_signature(
@@ -59,11 +54,11 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_handshake_signature(ProtocolVersion::TLSv1_3, message, certificate, signed, &self.algorithms)
+        verify_handshake_signature(ProtocolVersion::TLSv1_3, message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        offered_schemes()
     }
 }
 
@@ -77,8 +72,7 @@ mod tests {
 
     /// The result of verifying `presented` with `ca` as the only CA.
     fn verdict(ca: &CertificateDer<'static>, presented: &CertificateDer<'_>, host: &str) -> String {
-        let provider = Arc::new(crate::tls::provider());
-        let verifier = verifier(Some(TrustAnchors::new(vec![ca.clone()]).unwrap()), &provider);
+        let verifier = verifier(Some(TrustAnchors::new(vec![ca.clone()]).unwrap()));
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_800_000_000));
         match verifier.verify_server_cert(presented, &[], &server_name(host), &[], now) {
             Ok(_) => "fine".to_owned(),

@@ -3,7 +3,6 @@
 //! The functions of rustls for this parse the certificate again, by stricter rules than Go's.
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::CertificateDer;
 use rustls::{DigitallySignedStruct, Error, PeerMisbehaved, ProtocolVersion, SignatureScheme};
 
@@ -11,44 +10,44 @@ use crate::tls::certificate::ParsedCertificate;
 use crate::tls::error_text::Rejection;
 use crate::tls::signature::{Algorithm, Curve, Digest, PublicKey};
 
-/// Verifies a handshake signature over `message`. `offered` has the signature schemes that this side has advertised.
+/// In the order of preference.
+const SCHEMES: [(SignatureScheme, Algorithm); 10] = [
+    (SignatureScheme::ECDSA_NISTP384_SHA384, Algorithm::Ecdsa(Digest::Sha384)),
+    (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::Ecdsa(Digest::Sha256)),
+    (SignatureScheme::ED25519, Algorithm::Ed25519),
+    (SignatureScheme::RSA_PSS_SHA512, Algorithm::RsaPss(Digest::Sha512)),
+    (SignatureScheme::RSA_PSS_SHA384, Algorithm::RsaPss(Digest::Sha384)),
+    (SignatureScheme::RSA_PSS_SHA256, Algorithm::RsaPss(Digest::Sha256)),
+    (SignatureScheme::RSA_PKCS1_SHA512, Algorithm::RsaPkcs1(Digest::Sha512)),
+    (SignatureScheme::RSA_PKCS1_SHA384, Algorithm::RsaPkcs1(Digest::Sha384)),
+    (SignatureScheme::RSA_PKCS1_SHA256, Algorithm::RsaPkcs1(Digest::Sha256)),
+    (SignatureScheme::ECDSA_NISTP521_SHA512, Algorithm::Ecdsa(Digest::Sha512)),
+];
+
+/// The signature schemes that this side advertises.
+pub(crate) fn offered_schemes() -> Vec<SignatureScheme> {
+    SCHEMES.map(|(scheme, _)| scheme).into()
+}
+
+/// Verifies a handshake signature over `message`.
 ///
 /// # Errors
 /// If the signature is wrong, or its scheme was not offered or does not fit the key and the protocol version.
-pub fn verify_handshake_signature(
+pub(crate) fn verify_handshake_signature(
     version: ProtocolVersion,
     message: &[u8],
     certificate: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
-    offered: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
     let key = ParsedCertificate::parse(certificate)?.public_key;
-    let is_offered = offered.mapping.iter().any(|(scheme, _)| *scheme == signed.scheme);
-    let algorithm = algorithm(signed.scheme)
-        .filter(|algorithm| {
-            is_offered && (version == ProtocolVersion::TLSv1_2 || fits_tls13(*algorithm, &key))
-        })
+    let offered = SCHEMES.into_iter().find(|(scheme, _)| *scheme == signed.scheme);
+    let (_, algorithm) = offered
+        .filter(|(_, algorithm)| version == ProtocolVersion::TLSv1_2 || fits_tls13(*algorithm, &key))
         .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
     match key.verify(algorithm, message, signed.signature()) {
         true => Ok(HandshakeSignatureValid::assertion()),
         false => Err(Rejection::new("the handshake is not signed with the certificate's key").into()),
     }
-}
-
-fn algorithm(scheme: SignatureScheme) -> Option<Algorithm> {
-    Some(match scheme {
-        SignatureScheme::RSA_PKCS1_SHA256 => Algorithm::RsaPkcs1(Digest::Sha256),
-        SignatureScheme::RSA_PKCS1_SHA384 => Algorithm::RsaPkcs1(Digest::Sha384),
-        SignatureScheme::RSA_PKCS1_SHA512 => Algorithm::RsaPkcs1(Digest::Sha512),
-        SignatureScheme::RSA_PSS_SHA256 => Algorithm::RsaPss(Digest::Sha256),
-        SignatureScheme::RSA_PSS_SHA384 => Algorithm::RsaPss(Digest::Sha384),
-        SignatureScheme::RSA_PSS_SHA512 => Algorithm::RsaPss(Digest::Sha512),
-        SignatureScheme::ECDSA_NISTP256_SHA256 => Algorithm::Ecdsa(Digest::Sha256),
-        SignatureScheme::ECDSA_NISTP384_SHA384 => Algorithm::Ecdsa(Digest::Sha384),
-        SignatureScheme::ECDSA_NISTP521_SHA512 => Algorithm::Ecdsa(Digest::Sha512),
-        SignatureScheme::ED25519 => Algorithm::Ed25519,
-        _ => return None,
-    })
 }
 
 /// TLS 1.3 forbids PKCS #1 v1.5, and has one digest for each curve.
@@ -66,6 +65,14 @@ fn fits_tls13(algorithm: Algorithm, key: &PublicKey<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn offers_the_schemes_of_the_provider() {
+        assert_eq!(
+            offered_schemes(),
+            crate::tls::provider().signature_verification_algorithms.supported_schemes()
+        );
+    }
 
     #[test]
     fn tls13_forbids_pkcs1_and_the_digests_of_other_curves() {

@@ -6,6 +6,7 @@ use std::sync::mpsc::channel;
 use engine::KeyRange;
 use server_base::admin_api::gravenpb::{ClientName, RecordedSeries};
 
+use super::format::BLOCK_BYTES;
 use super::*;
 use crate::usage::Scope;
 use crate::usage::request_key::RequestKey;

@@ -225,8 +225,7 @@ fn build_configs(
 ) -> Result<AlpnConfigs, TlsError> {
     let provider = suites::provider(&settings.suites);
     let verifier = settings.callers.as_ref().zip(rules);
-    let verifier =
-        verifier.map(|(callers, rules)| Arc::new(Verifier::new(&provider, rules, callers.allowed.clone())));
+    let verifier = verifier.map(|(callers, rules)| Arc::new(Verifier::new(rules, callers.allowed.clone())));
     let certificate = Arc::new(SingleCertAndKey::from(Arc::clone(certified.value())));
     let mut config = base_config(settings, provider, verifier.clone(), certificate)?;
     if settings.callers.is_none() {

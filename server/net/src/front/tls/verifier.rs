@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
@@ -23,7 +22,8 @@ use super::{AllowedNames, TlsError, invalid_server_name};
 use crate::dial;
 use crate::front::net::NetStream;
 use crate::tls::{
-    ParsedCertificate, PresentedChain, Rejection, Side, TrustAnchors, verify_handshake_signature,
+    ParsedCertificate, PresentedChain, Rejection, Side, TrustAnchors, offered_schemes,
+    verify_handshake_signature,
 };
 
 tokio::task_local! {
@@ -53,14 +53,12 @@ pub(super) fn read_cas(files: &[PathBuf]) -> Result<Arc<TrustAnchors>, TlsError>
 pub(super) struct Verifier {
     rules: Rules,
     allowed: AllowedNames,
-    algorithms: WebPkiSupportedAlgorithms,
     restores_server_name: bool,
 }
 
 impl Verifier {
-    pub(super) fn new(provider: &CryptoProvider, rules: Rules, allowed: AllowedNames) -> Verifier {
-        let algorithms = provider.signature_verification_algorithms;
-        Verifier { rules, allowed, algorithms, restores_server_name: false }
+    pub(super) fn new(rules: Rules, allowed: AllowedNames) -> Verifier {
+        Verifier { rules, allowed, restores_server_name: false }
     }
 
     /// The same verifier for the handshakes of `invalid_server_name`.
@@ -114,13 +112,7 @@ impl ClientCertVerifier for Verifier {
             true => invalid_server_name::restore(transcript),
             false => transcript.into(),
         };
-        verify_handshake_signature(
-            ProtocolVersion::TLSv1_2,
-            &transcript,
-            certificate,
-            signed,
-            &self.algorithms,
-        )
+        verify_handshake_signature(ProtocolVersion::TLSv1_2, &transcript, certificate, signed)
     }
 
     fn verify_tls13_signature(
@@ -129,11 +121,11 @@ impl ClientCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_handshake_signature(ProtocolVersion::TLSv1_3, message, certificate, signed, &self.algorithms)
+        verify_handshake_signature(ProtocolVersion::TLSv1_3, message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        offered_schemes()
     }
 }
 
