@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cache::Cache;
-use members::{MemberList, Registration};
+use members::MemberList;
 use namespace::Namespace;
 use net::front::Counters;
 use net::front::grpc::Frame;

@@ -60,7 +60,7 @@ impl Counters {
             methods: Box::new(std::array::from_fn(|_| MethodCells::default())),
             received_bytes: AtomicU64::new(0),
             sent_bytes: AtomicU64::new(0),
-            durations: self.has_durations.then(|| Box::new(std::array::from_fn(|_| Cells::default()))),
+            durations: self.has_durations.then(new_durations),
         }
     }
 
@@ -310,6 +310,10 @@ const BOUNDS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_00
 
 type Durations = [Cells; METHODS];
 
+fn new_durations() -> Box<Durations> {
+    Box::new(std::array::from_fn(|_| Cells::default()))
+}
+
 #[derive(Default)]
 struct Cells {
     /// The last bucket is `+Inf`.
@@ -378,10 +382,10 @@ mod tests {
 
     #[test]
     fn buckets_are_cumulative_over_all_loops() {
-        let loops = [Durations::default(), Durations::default()];
-        loops[0].add(Method::Put, Duration::from_millis(5));
-        loops[0].add(Method::Put, Duration::from_micros(5001));
-        loops[1].add(Method::Put, Duration::from_secs(11));
+        let loops = [new_durations(), new_durations()];
+        loops[0][Method::Put as usize].add(Duration::from_millis(5));
+        loops[0][Method::Put as usize].add(Duration::from_micros(5001));
+        loops[1][Method::Put as usize].add(Duration::from_secs(11));
         let mut text = String::new();
         render_durations(&[&loops[0], &loops[1]], &mut text);
         let labels = "grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"";
