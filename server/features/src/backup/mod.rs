@@ -32,7 +32,6 @@ mod checkpointer;
 pub(crate) mod clock;
 mod compress;
 mod descent;
-mod digest;
 mod effects;
 mod head;
 mod history;

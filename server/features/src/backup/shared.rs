@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use crate::backup::buffer::{ChangeBuffer, Entries};
 use crate::backup::clock::{Clock, micros};
 use crate::backup::descent::Anchor;
-use crate::backup::digest::Digest;
+use crate::backup::effects::Digest;
 use crate::backup::head::Head;
 use crate::backup::location::{Location, Risk};
 use crate::backup::point::{Point, Time};

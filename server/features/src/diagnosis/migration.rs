@@ -6,7 +6,7 @@ use server_base::admin_api::gravenpb::finding::Severity::{self, Critical, Note, 
 use server_base::admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, Setting};
 
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
-use crate::diagnosis::replica::may_be_replica;
+use crate::diagnosis::words::may_be_replica;
 
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 const MAX_REQUEST_BYTES: u64 = 63 << 20;

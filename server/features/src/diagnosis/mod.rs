@@ -11,51 +11,38 @@
 //! Load alone is never a warning. A warning reports harm, such as a quota that will soon be full, and names the load
 //! that causes it.
 
-mod backup_risk;
 mod brief;
 mod cluster;
-mod codes;
 mod counters;
 mod coverage;
 mod diagnostic_record;
-mod loads;
-mod log_code;
 mod migration;
 mod observations;
-mod overload;
 mod peer_probe;
 mod previous_release;
-mod replica;
 mod rules;
 mod scrape;
-mod throttling;
 mod troubles;
 mod witness;
 mod words;
 
-pub use backup_risk::add_backup_risk;
-pub use cluster::{Cluster, Endpoint};
-pub use codes::is_code;
-pub use counters::Counters;
+pub use cluster::{Cluster, Endpoint, add_backup_risk, is_code};
+pub use counters::{CgroupLimit, Counters, ThrottledTimes};
 pub use coverage::Coverage;
-pub use diagnostic_record::{DEFAULT_SINCE, MAX_SINCE, client_name, record_request};
-pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
-pub use log_code::LogCode;
+pub use diagnostic_record::{DEFAULT_SINCE, LogCode, MAX_SINCE, client_name, record_request};
 pub use migration::EtcdSettings;
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
-pub use overload::Overload;
 pub use peer_probe::{PeerProbe, PeerState};
 pub use previous_release::{
     add_previous_form, is_previous_snapshot_error, read_previous_facts, read_previous_report,
 };
-pub use replica::{age_of_data, lag_text, replica_facts};
+pub use rules::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use scrape::Scrape;
 use server_base::admin_api::gravenpb::Finding;
 use server_base::admin_api::gravenpb::finding::Severity;
-pub use throttling::{CgroupLimit, ThrottledTimes};
 pub use troubles::Trouble;
 pub use witness::{WitnessState, data_of_member, is_witness_ok, witness_copies, witness_facts};
-pub use words::{display_name, duration};
+pub use words::{Overload, age_of_data, display_name, duration, lag_text, replica_facts};
 
 use crate::diagnosis::cluster::Findings;
 

@@ -8,8 +8,7 @@ use server_base::admin_api::gravenpb::finding::Severity;
 
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
 use crate::diagnosis::diagnostic_record::{self, Counted, GAP_MS, MILD, Rank, Symptom};
-use crate::diagnosis::replica::may_be_replica;
-use crate::diagnosis::words::{display_name, is_among, moment, names, remedy, time_of_day};
+use crate::diagnosis::words::{display_name, is_among, may_be_replica, moment, names, remedy, time_of_day};
 
 const MAX_NOTES: usize = 10;
 const MAX_RELATED: usize = 6;

@@ -1,7 +1,7 @@
 //! The words of findings and tables: names, durations, reasons and remedies.
 
 use base::text;
-use server_base::admin_api::gravenpb::MemberReport;
+use server_base::admin_api::gravenpb::{MemberReport, ReplicaFacts, ReplicaStatusResponse};
 
 /// A member's name, or its id if it has none.
 pub fn display_name(member: &MemberReport) -> String {
@@ -152,5 +152,100 @@ pub(crate) fn remedy(code: &str) -> &'static str {
         "quota-exceeded" => "Find what filled the quota with `gravenctl du`.",
         "slow-requests" | "requests-failed" => "Check the load with `gravenctl top`, then disks and network.",
         _ => "Unless that was intended, ask what changed then; `gravenctl top` shows the clients.",
+    }
+}
+
+// What a replica reports about itself, in the words that all tools use.
+
+/// `None` unless the member is a replica.
+pub fn replica_facts(status: &ReplicaStatusResponse) -> Option<ReplicaFacts> {
+    status.is_replica.then_some(ReplicaFacts {
+        lag_ms: status.is_staleness_known.then_some(status.staleness_ms),
+        is_diverged: status.is_diverged,
+        is_over_quota: status.is_over_quota,
+    })
+}
+
+/// The lag for a table.
+pub fn lag_text(replica: ReplicaFacts) -> String {
+    replica.lag_ms.map_or_else(|| "unknown".to_owned(), millis)
+}
+
+/// The lag as a sentence, without a capital and a period.
+pub fn age_of_data(replica: ReplicaFacts) -> String {
+    match replica.lag_ms {
+        Some(lag_ms) => format!("the replica's data is up to {} old", millis(lag_ms)),
+        None => "the replica's data is of unknown age".to_owned(),
+    }
+}
+
+/// Only a replica itself knows that it is one, so this includes a learner that has run before and reports nothing.
+pub(crate) fn may_be_replica(member: &MemberReport) -> bool {
+    member.is_learner
+        && member.facts.as_ref().map_or(!member.name.is_empty(), |facts| facts.replica.is_some())
+}
+
+// Why writes wait or get `too many requests`, in the words that the log, the metrics and the findings share.
+
+/// The stage that does not keep up with the writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Overload {
+    /// Too many changes are in memory.
+    Checkpoint,
+    /// The history has grown too much during a compaction.
+    Compaction,
+    /// Too many committed entries are not applied.
+    Apply,
+    /// Too many proposals are pending.
+    #[default]
+    Log,
+}
+
+impl Overload {
+    /// In the order of their values.
+    pub const ALL: [Overload; 4] = [Self::Checkpoint, Self::Compaction, Self::Apply, Self::Log];
+
+    /// The `method` of the `FailedRequests` whose `code` is a [label](Self::label).
+    pub const METHOD: &str = "overload";
+
+    /// The label `cause` of the metrics.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Checkpoint => "checkpoint",
+            Self::Compaction => "compaction",
+            Self::Apply => "apply",
+            Self::Log => "log",
+        }
+    }
+
+    /// Whether `graven_refused_for_memory_total` counts it too.
+    pub fn is_of_database(self) -> bool {
+        matches!(self, Self::Checkpoint | Self::Compaction)
+    }
+
+    /// A part of a sentence.
+    pub fn summary(self) -> &'static str {
+        match self {
+            Self::Checkpoint => "checkpoints do not keep up",
+            Self::Compaction => "a compaction does not keep up",
+            Self::Apply => "committed entries are not applied fast enough",
+            Self::Log => "too many writes are in flight",
+        }
+    }
+
+    /// What an operator does.
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::Checkpoint => {
+                "Use a faster disk for the database, or more CPU time for compression. For small values, raise --checkpoint-bytes if there is memory for it."
+            }
+            Self::Compaction => {
+                "Limit the writes with `gravenctl limit`, or give the database a faster disk or more CPU time."
+            }
+            Self::Apply => {
+                "Find expensive writes with `gravenctl top`, or give the member more CPU time and page cache."
+            }
+            Self::Log => "Check the log's disk and the links to the peers, or send fewer writes at a time.",
+        }
     }
 }

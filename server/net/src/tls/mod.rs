@@ -16,7 +16,6 @@ mod general_name;
 mod keys;
 mod p521;
 mod pem;
-pub(crate) mod revocable;
 mod server_name;
 mod signature;
 #[cfg(any(test, feature = "testing"))]
@@ -35,7 +34,6 @@ pub(crate) use files::parse_crl_file;
 pub use files::{Bundle, FileError, KeyPairError, certificates, parse_key_pair};
 pub use keys::{PrivateKey, PublicKey, RsaPrivateKey, RsaPublicKey, RsaScheme};
 pub use pem::read;
-pub use revocable::Revocable;
 use rustls::ClientConfig;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;

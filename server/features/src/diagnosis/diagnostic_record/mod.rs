@@ -12,6 +12,7 @@ mod timeline;
 
 use std::time::Duration;
 
+pub use events::LogCode;
 use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::{RecordRequest, RecordedMember};
 pub use timeline::client_name;

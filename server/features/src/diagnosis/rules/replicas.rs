@@ -6,7 +6,7 @@ use server_base::admin_api::gravenpb::finding::Severity::{Critical, Warning};
 
 use crate::diagnosis::cluster::{Cluster, Findings, Problem};
 use crate::diagnosis::peer_probe::is_replaced;
-use crate::diagnosis::replica::age_of_data;
+use crate::diagnosis::words::age_of_data;
 
 /// A longer election timeout takes its place, because a replica measures its lag only twice in that time.
 const MAX_LAG_MS: u64 = 10_000;

@@ -11,8 +11,8 @@ use server_base::admin_api::gravenpb::{RecordRequest, RecordedEvent, RecordedMem
 
 use super::block_file::{Entry, THIS_RUN};
 use super::figures::{Figures, summarize_latencies};
-use super::format::{Frame, Header, Kind, Run};
-use super::{CALL, LOG_KINDS, MINUTE_MS, STEP_MS, Time, loads};
+use super::format::{Frame, Header, Kind, Run, reduce_loads};
+use super::{CALL, LOG_KINDS, MINUTE_MS, STEP_MS, Time};
 use crate::usage::Scope;
 use crate::usage::limits::or_default;
 
@@ -67,7 +67,7 @@ pub(super) fn build(
         let busy_steps = steps.iter().filter(|step| !step.loads.is_empty()).count();
         let max = (MAX_LOADS / busy_steps.max(1)).min(16);
         for (step, mut frame) in steps.into_iter().enumerate() {
-            loads::reduce(&mut frame.loads, max);
+            reduce_loads(&mut frame.loads, max);
             frame.loads.iter_mut().for_each(|load| load.step = step as u32);
             member.loads.extend(frame.loads);
         }

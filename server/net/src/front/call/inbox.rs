@@ -3,6 +3,7 @@
 mod directory;
 mod parking;
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
@@ -15,7 +16,6 @@ use tokio::sync::Notify;
 use self::directory::Directory;
 use self::parking::{Parking, Relay};
 use super::cancellation::ExecutedWrites;
-use super::client_addresses::ClientAddresses;
 use super::frame::Frame;
 use super::moves::MovedConnection;
 use super::service::CallId;
@@ -248,5 +248,58 @@ impl WakeTarget {
     #[inline]
     pub(crate) fn loop_id(&self) -> LoopId {
         LoopId(self.at.load(Ordering::Relaxed))
+    }
+}
+
+// The addresses of the clients, for log lines about slow calls. A call costs nothing here: the table is written
+// once for each connection, and read only for a log line.
+
+/// A slow call may outlive its connection, and later connections reuse the index. This many are remembered.
+const KEPT_PER_INDEX: usize = 4;
+
+#[derive(Clone, Copy)]
+struct Client {
+    connected: Instant,
+    address: Option<SocketAddr>,
+}
+
+/// For each connection index, its clients, newest first.
+type Table = Vec<[Option<Client>; KEPT_PER_INDEX]>;
+
+#[derive(Default)]
+pub(crate) struct ClientAddresses(Mutex<Table>);
+
+impl ClientAddresses {
+    /// `address` is `None` on a Unix socket.
+    pub(crate) fn record(&self, index: u32, address: Option<SocketAddr>, connected: Instant) {
+        let (mut table, index) = (lock(&self.0), index as usize);
+        if table.len() <= index {
+            table.resize(index + 1, [None; KEPT_PER_INDEX]);
+        }
+        table[index].rotate_right(1);
+        table[index][0] = Some(Client { connected, address });
+    }
+
+    /// The address of the client that had the index at that time.
+    pub(crate) fn find(&self, index: u32, at: Instant) -> Option<SocketAddr> {
+        lock(&self.0).get(index as usize)?.iter().flatten().find(|client| client.connected <= at)?.address
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_call_is_never_attributed_to_a_later_client() {
+        let (addresses, start) = (ClientAddresses::default(), Instant::now());
+        let at = |second: u16| start + Duration::from_secs(second.into());
+        (1..=5).for_each(|port| addresses.record(2, Some(([127, 0, 0, 1], port).into()), at(10 * port)));
+        let ports =
+            [15, 25, 49, 50, 900].map(|second| addresses.find(2, at(second)).map(|found| found.port()));
+        assert_eq!(ports, [None, Some(2), Some(4), Some(5), Some(5)]);
+        assert_eq!([1, 3].map(|index| addresses.find(index, at(900))), [None, None]);
     }
 }

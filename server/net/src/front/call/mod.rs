@@ -17,7 +17,6 @@ mod batch;
 mod browser;
 mod budget;
 mod cancellation;
-mod client_addresses;
 mod connection_bytes;
 mod counters;
 mod event_loop;
@@ -30,12 +29,10 @@ mod lifecycle;
 pub(crate) mod metadata;
 mod method;
 mod moves;
-mod nested_stream;
 mod observer;
 mod options;
 mod pacer;
 mod service;
-mod shortage;
 mod single_client;
 mod turn;
 mod work;
@@ -47,7 +44,7 @@ pub(crate) use connection_bytes::{REPORT_STEP, RequestBytes, UnsentBytes};
 pub(crate) use counters::ClientCounter;
 pub use counters::Counters;
 pub(crate) use errors::STOPPED;
-pub(crate) use event_loop::{Buffers, ConnectionGuard, EventLoop, Mailbox};
+pub(crate) use event_loop::{Buffers, ConnectionGuard, EventLoop, Mailbox, Wait};
 pub(crate) use frame::Pieces;
 pub use frame::{Frame, FrameBuilder, PieceSource};
 pub(crate) use gateway::{GatewayCall, GatewayTransport, ResponsePart};
@@ -64,7 +61,6 @@ pub(crate) use lifecycle::{
 pub use metadata::Metadata;
 pub use method::{Kind, Method};
 pub(crate) use moves::{Move, MovedConnection};
-pub use nested_stream::NestedStream;
 pub use observer::{
     CallLog, CallRecord, ConnectionObserver, MovedObserver, NewCall, NewConnection, OnResponse,
 };
@@ -76,9 +72,9 @@ pub(crate) use server_base::grpc::framing::PREFIX_BYTES;
 pub use server_base::grpc::{Code, LARGE_RESPONSE_BYTES, Status};
 pub(crate) use service::StreamState;
 pub use service::{
-    Call, CallId, CallTimer, MovedStream, Outcome, Services, Stream, StreamOut, StreamWaker, Timeout,
+    Call, CallId, CallTimer, MovedStream, NestedStream, Outcome, Services, Stream, StreamOut, StreamWaker,
+    Timeout,
 };
-pub(crate) use shortage::Wait;
 pub(crate) use single_client::{DetachedConnection, Standby, WriteSlot, is_thread_replaced, until_replaced};
 pub(crate) use turn::TimeSlice;
 pub(crate) use work::{NOTABLE_SHARE, STEADY_CALLS_PER_SECOND};

@@ -9,9 +9,9 @@ use tokio_rustls::TlsConnector;
 
 use super::certificate_file::Purpose;
 use super::reload::Reloadable;
-use super::trust::{self, Trust};
+use super::trust::Trust;
 use super::{AllowedNames, Suite, TlsError, Version, suites};
-use crate::front::net::NetStream;
+use crate::front::net::{NetStream, Revocable};
 use crate::tls::{ParsedCertificate, Side};
 
 /// Why there is no connection. The texts are Go's.
@@ -71,7 +71,7 @@ impl Connector {
         let read = base::threads::io().call(load).await;
         let (config, rules) =
             read.ok_or_else(|| TlsError("tls: reading the certificates failed".to_owned()))??;
-        let (socket, revocation) = trust::revocable(socket);
+        let (socket, revocation) = Revocable::wrap(socket);
         let result = TlsConnector::from(config).connect(crate::tls::server_name(host), socket).await;
         let stream = result.map_err(|error| match TlsError::within(&error) {
             Some(error) => ConnectError::Tls(error),

@@ -18,8 +18,8 @@ use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 use tokio_rustls::server::StartHandshake;
 
-use super::{Endpoint, Tls, invalid_server_name, trust, verifier};
-use crate::front::net::{NetStream, Protocols};
+use super::{Endpoint, Tls, invalid_server_name, verifier};
+use crate::front::net::{NetStream, Protocols, Revocable};
 use crate::tls::ParsedCertificate;
 
 /// As in etcd.
@@ -56,7 +56,7 @@ impl Tls {
     ) -> io::Result<Established> {
         let mut revocation = Weak::new();
         if self.trust.is_some() {
-            (socket, revocation) = trust::revocable(socket);
+            (socket, revocation) = Revocable::wrap(socket);
         }
         let stream = match read_client_hello(&mut socket).await? {
             ClientHello::Accepted(hello) => {

@@ -18,8 +18,7 @@ use super::TlsError;
 use super::certificate_file::Purpose;
 use super::reload::Reloadable;
 use super::verifier::{RevocationList, read_cas};
-use crate::front::net::NetStream;
-use crate::tls::revocable::{Revocable, Revocation};
+use crate::front::net::Revocation;
 use crate::tls::{Certificate, PresentedChain, Side, TrustAnchors};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -155,12 +154,6 @@ impl Trust {
     }
 }
 
-/// The socket for a handshake, and the handle for [`Trust::admit`].
-pub(super) fn revocable(socket: NetStream) -> (NetStream, Weak<Revocation>) {
-    let (socket, handle) = Revocable::new(socket);
-    (NetStream::Revocable(socket), handle)
-}
-
 fn close(chain: &[CertificateDer<'_>], handles: &[Weak<Revocation>], error: &TlsError) {
     handles.iter().filter_map(Weak::upgrade).for_each(|handle| handle.revoke());
     let common_name = chain.first().and_then(|leaf| Certificate::parse(leaf)).map(|leaf| leaf.common_name);
@@ -193,6 +186,7 @@ mod tests {
     use tokio::net::UnixStream;
 
     use super::*;
+    use crate::front::net::{NetStream, Revocable};
     use crate::tls::testing::{Identity, TestCa};
 
     #[tokio::test]
@@ -210,7 +204,7 @@ mod tests {
         let trust = Trust::new(Side::Client, Some(cas.clone()), Some(list.clone()));
         let mut sockets = identities.map(|identity| {
             let (near, far) = UnixStream::pair().unwrap();
-            let (socket, handle) = revocable(NetStream::Unix(near));
+            let (socket, handle) = Revocable::wrap(NetStream::Unix(near));
             trust.admit(&crate::tls::certificates(identity.certificate.as_bytes()).unwrap(), handle);
             (socket, far)
         });
