@@ -56,7 +56,6 @@ pub struct Config {
     pub keepalive_min_time: Duration,
 }
 
-#[cfg(any(test, feature = "testing"))]
 impl Default for Config {
     fn default() -> Config {
         Config {
