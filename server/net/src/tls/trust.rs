@@ -3,27 +3,23 @@
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, ProtocolVersion, SignatureScheme};
 
 use crate::tls::chain::{PresentedChain, Side, TrustAnchors};
-use crate::tls::verify::verify_handshake_signature;
+use crate::tls::server_name::host;
+use crate::tls::verify::{offered_schemes, verify_handshake_signature};
 
 /// Accepts certificates that these anchors have signed, or that are themselves anchors. With `None` it accepts any
 /// well-formed certificate, but the server must still prove that it has the private key.
-pub(super) fn verifier(
-    anchors: Option<TrustAnchors>,
-    provider: &CryptoProvider,
-) -> Arc<dyn ServerCertVerifier> {
-    Arc::new(Verifier { anchors, algorithms: provider.signature_verification_algorithms })
+pub(super) fn verifier(anchors: Option<TrustAnchors>) -> Arc<dyn ServerCertVerifier> {
+    Arc::new(Verifier { anchors })
 }
 
 #[derive(Debug)]
 struct Verifier {
     /// `None` skips the verification.
     anchors: Option<TrustAnchors>,
-    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -49,7 +45,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_handshake_signature(ProtocolVersion::TLSv1_2, message, certificate, signed, &self.algorithms)
+        verify_handshake_signature(ProtocolVersion::TLSv1_2, message, certificate, signed)
     }
 
     fn verify_tls13_signature(
@@ -58,49 +54,12 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_handshake_signature(ProtocolVersion::TLSv1_3, message, certificate, signed, &self.algorithms)
+        verify_handshake_signature(ProtocolVersion::TLSv1_3, message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        offered_schemes()
     }
-}
-
-// Passes the host that a client dials through rustls to the verifier.
-//
-// Go compares any string with a certificate's names, but a `ServerName` holds only an IP address or a strictly valid
-// DNS name. Other hosts, such as `etcd.1` or the name of a unix socket, are hex-encoded below a reserved domain.
-
-const ENCODED_DOMAIN: &str = "encoded-host.invalid";
-const BYTES_PER_LABEL: usize = 31;
-
-/// The name to verify in a server's certificate. A host of over 114 bytes that is not a valid DNS name matches no
-/// certificate.
-pub fn server_name(host: &str) -> ServerName<'static> {
-    let unbracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    if let Ok(address) = unbracketed.parse::<std::net::IpAddr>() {
-        return address.into();
-    }
-    if let Ok(name @ ServerName::DnsName(_)) = ServerName::try_from(host)
-        && !host.ends_with(ENCODED_DOMAIN)
-    {
-        return name.to_owned();
-    }
-    let label = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + ".";
-    let labels: String = host.as_bytes().chunks(BYTES_PER_LABEL).map(label).collect();
-    ServerName::try_from(labels + ENCODED_DOMAIN)
-        .unwrap_or_else(|_| ServerName::try_from(ENCODED_DOMAIN).expect("a valid name"))
-}
-
-/// The inverse of `server_name`.
-fn host(name: &ServerName<'_>) -> String {
-    let name = name.to_str();
-    let decoded = name.strip_suffix(ENCODED_DOMAIN).and_then(|labels| {
-        let digits = labels.replace('.', "");
-        let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-        String::from_utf8((0..digits.len()).step_by(2).map(byte).collect::<Option<_>>()?).ok()
-    });
-    decoded.unwrap_or_else(|| name.into_owned())
 }
 
 #[cfg(test)]
@@ -108,12 +67,12 @@ mod tests {
     use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, SanType, date_time_ymd};
 
     use super::*;
+    use crate::tls::server_name;
     use crate::tls::testing::TestCa;
 
     /// The result of verifying `presented` with `ca` as the only CA.
     fn verdict(ca: &CertificateDer<'static>, presented: &CertificateDer<'_>, host: &str) -> String {
-        let provider = Arc::new(crate::tls::provider());
-        let verifier = verifier(Some(TrustAnchors::new(vec![ca.clone()]).unwrap()), &provider);
+        let verifier = verifier(Some(TrustAnchors::new(vec![ca.clone()]).unwrap()));
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_800_000_000));
         match verifier.verify_server_cert(presented, &[], &server_name(host), &[], now) {
             Ok(_) => "fine".to_owned(),
@@ -190,19 +149,5 @@ mod tests {
             };
             assert_eq!(found, expected, "{host}");
         }
-    }
-
-    #[test]
-    fn any_host_reaches_the_verifier() {
-        for valid in ["infra0.example.com", "infra0.example.com.", "10.0.0.1", "::1"] {
-            assert_eq!(server_name(valid), ServerName::try_from(valid).unwrap());
-        }
-        let longest = " ".repeat(114);
-        for odd in ["a socket", "etcd.1", "a-.b", "10.0.0.1.", "a..", "", "61.encoded-host.invalid", &longest]
-        {
-            assert_eq!(host(&server_name(odd)), odd);
-        }
-        assert_eq!(host(&server_name("[::1]")), "::1");
-        assert_eq!(host(&server_name(&" ".repeat(115))), "");
     }
 }

@@ -1,16 +1,17 @@
 //! The client side of TLS, for connections to peers.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use base::threads::lock;
 use rustls::ClientConfig;
 use tokio_rustls::TlsConnector;
 
 use super::certificate_file::Purpose;
 use super::reload::Reloadable;
-use super::trust::{self, Trust};
+use super::trust::Trust;
 use super::{AllowedNames, Suite, TlsError, Version, suites};
-use crate::front::net::NetStream;
+use crate::front::net::{NetStream, Revocable};
 use crate::tls::{ParsedCertificate, Side};
 
 /// Why there is no connection. The texts are Go's.
@@ -70,7 +71,7 @@ impl Connector {
         let read = base::threads::io().call(load).await;
         let (config, rules) =
             read.ok_or_else(|| TlsError("tls: reading the certificates failed".to_owned()))??;
-        let (socket, revocation) = trust::revocable(socket);
+        let (socket, revocation) = Revocable::wrap(socket);
         let result = TlsConnector::from(config).connect(crate::tls::server_name(host), socket).await;
         let stream = result.map_err(|error| match TlsError::within(&error) {
             Some(error) => ConnectError::Tls(error),
@@ -88,7 +89,7 @@ impl Connector {
     }
 
     fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = lock(&self.loaded);
         let config = match &mut *loaded {
             Some(config) => config,
             None => loaded.insert(self.load()?),

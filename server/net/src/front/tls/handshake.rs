@@ -6,19 +6,20 @@ use std::io;
 use std::io::{ErrorKind, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use base::text::LogRateLimiter;
+use base::threads::lock;
 use rustls::server::{Accepted, Acceptor};
 use rustls::{Error, PeerMisbehaved};
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 use tokio_rustls::server::StartHandshake;
 
-use super::{Endpoint, Tls, invalid_server_name, trust, verifier};
-use crate::front::net::{NetStream, Protocols};
+use super::{Endpoint, Tls, invalid_server_name, verifier};
+use crate::front::net::{NetStream, Protocols, Revocable};
 use crate::tls::ParsedCertificate;
 
 /// As in etcd.
@@ -55,7 +56,7 @@ impl Tls {
     ) -> io::Result<Established> {
         let mut revocation = Weak::new();
         if self.trust.is_some() {
-            (socket, revocation) = trust::revocable(socket);
+            (socket, revocation) = Revocable::wrap(socket);
         }
         let stream = match read_client_hello(&mut socket).await? {
             ClientHello::Accepted(hello) => {
@@ -170,7 +171,7 @@ impl Rejections {
     }
 
     pub(super) fn failed(&self) -> FailedHandshakes {
-        self.failed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.failed).clone()
     }
 
     fn record(&self, peer: Option<SocketAddr>, error: &io::Error) {
@@ -179,7 +180,7 @@ impl Rejections {
             return;
         }
         let error = crate::tls::io_error_text(error).chars().take(MAX_ERROR_CHARS).collect();
-        let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed = lock(&self.failed);
         failed.total += 1;
         if failed.last.len() == MAX_KEPT {
             failed.last.pop_front();
