@@ -15,7 +15,6 @@
 mod arguments;
 mod bytes;
 mod command;
-mod cores;
 mod disks;
 mod failover;
 mod maintenance;

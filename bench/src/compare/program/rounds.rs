@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use super::arguments::{Arguments, KEY_BYTES, Workload, all_except};
 use super::bytes::Meter;
-use super::command::{Command, Substitutions};
-use super::cores::Affinity;
+use super::command::{Affinity, Command, Substitutions};
 use super::disks::{Disks, quorum_probe};
 use super::{command, failover, maintenance, parity};
 use crate::activity::ActivityMeter;

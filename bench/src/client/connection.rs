@@ -9,10 +9,10 @@ use net::http2::frame::{self, DEFAULT_WINDOW, MAX_STREAM_ID, code, flag, kind, s
 use net::http2::hpack;
 use net::http2::hpack::{Decoder, Encoder};
 
-use super::super::events::{Events, reset_name};
-use super::super::{Failure, Method};
+use super::events::{Events, reset_name};
 use super::receive::KnownBlocks;
 use super::stream::{self, CallKind, Stream};
+use super::{Failure, Method};
 
 pub(super) const STREAM_WINDOW: i64 = 16 << 20;
 /// The receive window of the connection. All input is consumed at once, so it need not apply backpressure.

@@ -7,9 +7,9 @@ use net::http2::frame::{
     self, DEFAULT_FRAME_BYTES, FRAME_SIZES, Frame, HEADER_BYTES, Header, TooLong, flag, kind, setting,
 };
 
-use super::super::Failure;
-use super::super::events::Events;
+use super::Failure;
 use super::connection::{CONNECTION_WINDOW, CloseReason, Connection, MAX_HEADER_BYTES, STREAM_WINDOW};
+use super::events::Events;
 use super::stream::{CallKind, ResponseHeaders, take};
 
 impl Connection {

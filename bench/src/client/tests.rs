@@ -13,11 +13,10 @@ use net::http2::frame::{self, flag, kind, setting};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::super::target::Endpoint;
-use super::super::{Events, Failure, Method, Outcome, Target, tls_config};
-use super::Client;
 use super::connection::{Connection, RequestHeaders};
 use super::stream::CallKind;
+use super::target::Endpoint;
+use super::{Client, Events, Failure, Method, Outcome, Target, tls_config};
 
 /// The upper bound of every wait.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -623,4 +622,32 @@ fn applies_the_servers_header_table_size() {
     let mut message = BytesMut::new();
     message.put_slice(&out[10..]);
     assert!(message.windows(8).any(|part| part == b"trailers"));
+}
+
+#[test]
+fn paths_match_the_api() {
+    let all = [
+        Method::Range,
+        Method::Put,
+        Method::DeleteRange,
+        Method::Txn,
+        Method::Compact,
+        Method::Watch,
+        Method::LeaseGrant,
+        Method::LeaseRevoke,
+        Method::LeaseKeepAlive,
+        Method::Status,
+        Method::Defragment,
+        Method::Snapshot,
+        Method::MoveLeader,
+        Method::MemberList,
+        Method::MemberAdd,
+        Method::MemberRemove,
+        Method::Authenticate,
+    ];
+    assert_eq!(all.len(), Method::COUNT);
+    for (at, method) in all.into_iter().enumerate() {
+        assert_eq!(method as usize, at);
+        assert!(api::METHODS.iter().any(|rpc| rpc.path == method.path()), "{}", method.path());
+    }
 }
