@@ -24,13 +24,11 @@
 //!
 //! This crate does not know the contents of entries or snapshots.
 
-mod admission;
 mod body;
 mod client;
 mod codec;
 mod dial;
 mod error;
-mod handlers;
 mod headers;
 mod metrics;
 mod options;
@@ -46,14 +44,53 @@ mod tasks;
 mod tests;
 mod transport;
 
+use std::fs::File;
+use std::io::{self, Read};
+use std::pin::Pin;
+
 use base::threads::lock;
 pub use client::{Client, Contact, Request, Response};
 pub use codec::{DecodeError, Decoder, Encoder, SnapshotHeader, StreamKind};
 pub use dial::DialOptions;
 pub use error::Error;
-pub use handlers::{HttpFuture, HttpHandler, Raft};
 pub use metrics::{Metrics, SnapshotMetrics};
+use net::front::http::{HttpRequest, HttpResponse};
 pub use options::{Options, StreamCompression};
-pub use server::pages::{PageServer, serve_pages};
+use replication::Message;
+pub use server::{PageServer, serve_pages};
 pub use snapshot::{SnapshotForm, SnapshotSink};
 pub use transport::Peers;
+
+/// Receives input from peers (etcd: `rafthttp.Raft`).
+pub trait Raft: Send + Sync {
+    /// Delivers valid messages addressed to this member, all those of one read together. Must not block, but may send.
+    /// Returns how many were dropped.
+    fn deliver(&self, messages: Vec<Message>) -> usize;
+
+    /// Reports that messages to `member` were lost, possibly inside [`Peers::queue`]. Must not
+    /// block.
+    fn unreachable(&self, member: u64);
+
+    /// Reports that the process of `member` seems to have ended: its connections were closed, and it accepts no new
+    /// one. Repeated while that lasts. Must not block.
+    fn gone(&self, _member: u64) {}
+
+    /// Stores a snapshot. Runs on its own thread, one at a time, and may block. If the sender disconnects, reading
+    /// fails instead of returning EOF. The sender gets the result.
+    fn receive(&self, head: SnapshotHeader, database: &mut dyn Read) -> io::Result<()>;
+
+    /// Creates a file without a name. If no thread can start for [`Raft::receive`], the snapshot arrives in this file,
+    /// and a shared thread reads it from there. May block.
+    fn create_spool(&self) -> io::Result<File> {
+        Err(io::Error::other("cannot start a thread for the snapshot"))
+    }
+}
+
+/// The future of an HTTP response.
+pub type HttpFuture = Pin<Box<dyn Future<Output = HttpResponse> + Send>>;
+
+/// Handles all requests to the peer URLs outside `/raft`.
+pub trait HttpHandler: Send + Sync {
+    /// Must not block, because it runs on the raft message thread. The future is dropped if the client disconnects.
+    fn page(&self, request: HttpRequest) -> HttpFuture;
+}

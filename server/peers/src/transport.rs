@@ -16,7 +16,6 @@ use crate::client::{Client, Request, Response};
 use crate::codec::SnapshotHeader;
 use crate::dial::Url;
 use crate::error::Error;
-use crate::handlers::{HttpHandler, Raft};
 use crate::headers::hex;
 use crate::metrics::Metrics;
 use crate::options::Options;
@@ -25,7 +24,7 @@ use crate::rejection::LogLimiter;
 use crate::server::Server;
 use crate::shared::TransportState;
 use crate::tasks::probe;
-use crate::{headers, lock, snapshot, tasks};
+use crate::{HttpHandler, Raft, headers, lock, snapshot, tasks};
 
 /// Encoding and writing this much takes about as long as waking a thread.
 const MAX_INLINE_BYTES: usize = 32 << 10;

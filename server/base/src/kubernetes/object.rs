@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value};
 
-use super::budget::{Budget, DecodeError};
 use super::protobuf;
 use super::yaml::{self, ManagedFields};
+use super::{Budget, DecodeError};
 
 pub(crate) const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
 /// The provider's name and a colon follow.

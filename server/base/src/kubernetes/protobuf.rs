@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use chrono::{DateTime, SecondsFormat};
 use serde_json::{Map, Value};
 
-use super::budget::{Budget, DecodeError};
+use super::{Budget, DecodeError};
 use crate::kubernetes::schema::{self, Field, Presence, Shape, Type};
 
 const MAX_DEPTH: usize = 32;

@@ -4,13 +4,11 @@
 //! decoder allocates only for bytes that have arrived, never for a declared length or count.
 
 mod blocks;
-mod body;
 pub(crate) mod message;
 mod snapshot_header;
 mod stream;
 
 pub(crate) use blocks::{BlockDecoder, BlockEncoder};
-pub(crate) use body::BodyDecoder;
 use bytes::{Bytes, BytesMut};
 pub use snapshot_header::SnapshotHeader;
 pub use stream::{Decoder, Encoder, StreamKind};

@@ -11,13 +11,12 @@ use net::front::http::{HttpRequest, HttpResponse, OwnNames};
 use net::front::tls::PeerCertificate;
 
 use super::{HEADER_TIMEOUT, Server};
-use crate::admission::{check_cluster, check_message, check_witness};
 use crate::codec::{StreamKind, check_size, message};
 use crate::error::Error;
 use crate::options::{self, AdaptiveTimeout, MAX_SILENT_TIMEOUTS};
 use crate::peer::{Peer, PeerKind};
 use crate::rejection::Rejection;
-use crate::shared::TransportState;
+use crate::shared::{TransportState, check_cluster, check_message, check_witness};
 use crate::stream_writer::Compression;
 use crate::tasks::{self, probe};
 use crate::{body, headers, lock, snapshot};

@@ -18,14 +18,13 @@ use super::MAX_BUFFERED_CHUNKS;
 use crate::body::{self, Chunk};
 use crate::codec::{DecodeError, SnapshotHeader, check_size};
 use crate::error::Error;
-use crate::handlers::Raft;
-use crate::lock;
 use crate::metrics::CountedTransfer;
 use crate::options::MAX_SILENT_TIMEOUTS;
 use crate::peer::Peer;
 use crate::rejection::Rejection;
 use crate::shared::TransportState;
 use crate::stream_writer::Compression;
+use crate::{Raft, lock};
 
 /// As in etcd.
 const MAX_HEADER_BYTES: usize = 64 << 20;

@@ -1,7 +1,7 @@
 //! Writes a stream that a peer has requested, as an endless chunked response.
 //!
-//! Under its lock, raft only queues messages. A flush then encodes them into one chunk (`chunks.rs`),
-//! which is compressed unless no core is free and the link is faster (`chunks.rs`). If nothing is unsent, the
+//! Under its lock, raft only queues messages. A flush then encodes them into one chunk ([`ChunkEncoder`]),
+//! which is compressed unless no core is free and the link is faster ([`LinkSpeed`]). If nothing is unsent, the
 //! flushing thread writes that with one non-blocking system call, without waking another thread. The connection's task
 //! writes the rest (`socket.rs`).
 //!
@@ -10,7 +10,6 @@
 //!
 //! The locks are taken in the order encoder, socket, state. Raft needs only the last, which is never held for long.
 
-mod chunks;
 mod socket;
 
 use std::future::poll_fn;
@@ -24,10 +23,10 @@ use net::front::NetStream;
 use prometheus::IntCounter;
 use replication::Message;
 use tokio::time;
+use wal::CompressionPolicy;
 
-use self::chunks::{ChunkEncoder, LinkSpeed, SentChunk};
 use self::socket::{Socket, Unsent};
-use crate::codec::{Output, StreamKind};
+use crate::codec::{BlockEncoder, Encoder, Output, StreamKind};
 use crate::error::Error;
 use crate::headers::{
     CLUSTER, PROCESS, STORED_FORM, STREAM_COMPRESSION, VERSION, WITNESS, WITNESS_VERSION, ZSTD,
@@ -343,6 +342,127 @@ impl SendQueue {
     }
 }
 
+/// Encodes and compresses the messages of a stream, as one HTTP chunk for each flush.
+struct ChunkEncoder {
+    encoder: Encoder,
+    /// Set if the stream is compressed.
+    blocks: Option<(BlockEncoder, StreamCompression)>,
+    /// Empty between flushes.
+    chunk: Unsent,
+}
+
+impl ChunkEncoder {
+    fn new(kind: StreamKind, compression: Option<StreamCompression>) -> ChunkEncoder {
+        let blocks = compression.map(|settings| (BlockEncoder::new(settings.filter.clone()), settings));
+        ChunkEncoder { encoder: Encoder::new(kind), blocks, chunk: Unsent::default() }
+    }
+
+    /// Appends to `chunk`. Returns whether it has compressed any part.
+    fn encode(&mut self, messages: &[Message], is_link_faster: bool) -> bool {
+        let ChunkEncoder { encoder, blocks, chunk } = self;
+        let mut is_compressed = false;
+        chunk.push_chunk(|out| {
+            let start = out.len();
+            let mut encode_plain = |out: &mut Unsent| {
+                let start = out.len();
+                messages.iter().for_each(|message| encoder.encode_to(message, out));
+                out.len() - start
+            };
+            let Some((blocks, settings)) = blocks else {
+                encode_plain(out);
+                return;
+            };
+            let compressed_blocks = blocks.compressed_blocks;
+            let skips_compression = is_link_faster && settings.cpu_shortage.is_set();
+            let frame_bytes = if skips_compression || blocks.is_backing_off() {
+                blocks.plain_block(out, encode_plain)
+            } else {
+                let mut output = blocks.output(out);
+                messages.iter().for_each(|message| encoder.encode_to(message, &mut output));
+                output.finish()
+            };
+            settings.uncompressed_bytes.inc_by(frame_bytes as u64);
+            settings.sent_bytes.inc_by((out.len() - start) as u64);
+            is_compressed = blocks.compressed_blocks > compressed_blocks;
+        });
+        is_compressed
+    }
+
+    /// The contents of a chunk that carries no message. It is valid between any two chunks.
+    fn link_heartbeat(&mut self) -> Vec<u8> {
+        let mut out = bytes::BytesMut::new();
+        match &mut self.blocks {
+            None => self.encoder.link_heartbeat(&mut out),
+            Some((blocks, _)) => {
+                blocks.plain_block(&mut out, |out| {
+                    let start = out.len();
+                    self.encoder.link_heartbeat(out.buffer());
+                    out.len() - start
+                });
+            }
+        }
+        out.to_vec()
+    }
+
+    /// Frees the buffers of a burst.
+    fn release_memory(&mut self) {
+        self.chunk = Unsent::default();
+        self.blocks.iter_mut().for_each(|(blocks, _)| blocks.release_memory());
+    }
+}
+
+// Measures whether a link is faster than compression: by the time from the write of entries to their acknowledgment.
+//
+// One chunk at a time is measured. The time includes the follower's disk, but that is the same either way.
+
+/// Compression is kept while it takes less than this share of the time until an acknowledgment.
+const MIN_COMPRESSION_SHARE: f64 = 0.01;
+
+/// A chunk with entries.
+struct SentChunk {
+    last_index: u64,
+    /// Before compression.
+    bytes: usize,
+    /// Set if it is compressed.
+    compression_time: Option<Duration>,
+    sent: Instant,
+}
+
+struct LinkSpeed {
+    policy: CompressionPolicy,
+    measured: Option<SentChunk>,
+    /// The peer sends this member plain entries. Forwarded proposals get no acknowledgment, so they follow its choice.
+    is_peer_skipping: bool,
+}
+
+impl LinkSpeed {
+    fn new() -> LinkSpeed {
+        LinkSpeed {
+            policy: CompressionPolicy::new(MIN_COMPRESSION_SHARE),
+            measured: None,
+            is_peer_skipping: false,
+        }
+    }
+
+    fn is_faster(&self) -> bool {
+        self.is_peer_skipping || self.policy.skips()
+    }
+
+    fn on_sent(&mut self, chunk: SentChunk) {
+        self.measured.get_or_insert(chunk);
+    }
+
+    fn on_acknowledged(&mut self, index: u64, now: Instant) {
+        if let Some(chunk) = self.measured.take_if(|chunk| chunk.last_index <= index) {
+            self.policy.record(
+                chunk.bytes as u64,
+                chunk.compression_time,
+                now.saturating_duration_since(chunk.sent),
+            );
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use base::mutants::DriverFault;
@@ -402,5 +522,23 @@ mod tests {
         base::mutants::plant_fault(Some(DriverFault::LeavesQueuedMessages.into()));
         assert!(!(0..200).all(writes_all_in_order), "the planted fault is not found");
         base::mutants::plant_fault(None);
+    }
+
+    #[test]
+    fn only_a_near_and_fast_link_skips_compression() {
+        for (compressed_millis, plain_millis, expected) in [(1, 1, 168..169), (1, 8, 1..4), (10, 10, 0..1)] {
+            let (mut link, sent) = (LinkSpeed::new(), Instant::now());
+            let is_skipped = |last_index: &u64| {
+                let (skips, last_index) = (link.is_faster(), *last_index);
+                let compression_time = (!skips).then_some(Duration::from_micros(200));
+                link.on_sent(SentChunk { last_index, bytes: 100_000, compression_time, sent });
+                link.on_acknowledged(last_index - 1, sent);
+                let millis = if skips { plain_millis } else { compressed_millis };
+                link.on_acknowledged(last_index, sent + Duration::from_millis(millis));
+                skips
+            };
+            let skipped = (1..=200).filter(is_skipped).count();
+            assert!(expected.contains(&skipped), "{skipped} at {plain_millis} ms");
+        }
     }
 }

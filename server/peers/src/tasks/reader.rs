@@ -15,14 +15,13 @@ use crate::client::{Request, Response};
 use crate::codec::{BlockDecoder, DecodeError, Decoder, StreamKind};
 use crate::dial::Url;
 use crate::error::Error;
-use crate::handlers::Raft;
 use crate::options::{AdaptiveTimeout, Transfer};
 use crate::peer::Peer;
 use crate::peer::log::{self, StreamEnd};
 use crate::rejection::Rejection;
 use crate::shared::{self, TransportState};
 use crate::stream_reader::StreamReader;
-use crate::{admission, headers, lock};
+use crate::{Raft, headers, lock};
 
 /// As in etcd.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -117,8 +116,8 @@ impl Reader<'_> {
             shared::stream_rejected(shared, peer, &response);
             return Err(shared.error_from(&response));
         }
-        let admitted = admission::check_cluster(&stream.headers, options)
-            .and_then(|()| admission::check_witness(shared, peer, &stream.headers));
+        let admitted = shared::check_cluster(&stream.headers, options)
+            .and_then(|()| shared::check_witness(shared, peer, &stream.headers));
         if let Err(rejection) = admitted {
             shared.record_rejected_request(peer.id, &rejection, Some(&stream.headers));
             return Err(Error::Broken(rejection.to_string()));
@@ -214,7 +213,7 @@ impl Reader<'_> {
     fn decode(&self, decoder: &mut Decoder, messages: &mut Vec<Message>) -> Result<(), DecodeError> {
         while let Some(decoded) = decoder.decode().transpose() {
             let admitted = match decoded {
-                Ok(message) => admission::check_message(self.shared, self.peer, message),
+                Ok(message) => shared::check_message(self.shared, self.peer, message),
                 Err(unknown @ DecodeError::MessageKind(_)) => Err(Rejection::Malformed(unknown)),
                 Err(malformed) => return Err(malformed),
             };

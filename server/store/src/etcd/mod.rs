@@ -17,21 +17,19 @@ mod record;
 mod request;
 mod snapshot;
 mod wire;
-mod write;
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 pub use directory::{Cluster, Directory, State, single_member};
-pub use log::TornTail;
+pub use log::{LogStart, LogWriter, TornTail};
 pub(crate) use members::{DEFAULT_MAX_LEARNERS, Members};
 pub use members::{Member, member_of, record_of};
 pub use replication::{Identity, Position};
 pub(crate) use request::portable;
 pub use snapshot::{decode_v2_store, encode_v2_store};
 pub use wal::HardState;
-pub use write::{LogStart, LogWriter};
 
 use crate::etcd::request::version_set_by;
 
