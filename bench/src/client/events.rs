@@ -5,6 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
+use server_base::grpc::Code;
+
 /// A list of events and their message bytes. The caller reuses it for every poll.
 #[derive(Debug, Default)]
 pub(crate) struct Events {
@@ -140,27 +142,6 @@ pub(crate) enum Failure {
     TokenReplaced,
 }
 
-/// The names of the gRPC status codes, as Go spells them.
-const CODES: [&str; 17] = [
-    "OK",
-    "Canceled",
-    "Unknown",
-    "InvalidArgument",
-    "DeadlineExceeded",
-    "NotFound",
-    "AlreadyExists",
-    "PermissionDenied",
-    "ResourceExhausted",
-    "FailedPrecondition",
-    "Aborted",
-    "OutOfRange",
-    "Unimplemented",
-    "Internal",
-    "Unavailable",
-    "DataLoss",
-    "Unauthenticated",
-];
-
 const HTTP2_ERRORS: [&str; 14] = [
     "NO_ERROR",
     "PROTOCOL_ERROR",
@@ -179,7 +160,7 @@ const HTTP2_ERRORS: [&str; 14] = [
 ];
 
 pub(super) fn reset_name(code: u32) -> &'static str {
-    usize::try_from(code).ok().and_then(|code| HTTP2_ERRORS.get(code)).copied().unwrap_or("an unknown error")
+    HTTP2_ERRORS.get(code as usize).copied().unwrap_or("an unknown error")
 }
 
 /// Whether a status message, or the reason why a watch was canceled, says that the token is no longer valid.
@@ -210,8 +191,8 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Failure::Status { code, message } => {
-                match usize::try_from(*code).ok().and_then(|code| CODES.get(code)) {
-                    Some(name) => write!(f, "{name}")?,
+                match Code::ALL.get(*code as usize) {
+                    Some(known) => f.write_str(known.name())?,
                     None => write!(f, "status {code}")?,
                 }
                 if message.is_empty() { Ok(()) } else { write!(f, ": {message}") }

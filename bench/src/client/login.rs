@@ -1,7 +1,7 @@
 //! Blocking unary calls, authentication, and the check that an endpoint is an etcd.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{
     AuthenticateRequest, AuthenticateResponse, MemberListRequest, MemberListResponse, StatusRequest,
@@ -12,6 +12,10 @@ use prost::Message;
 use super::target::CONNECT_TIMEOUT;
 use super::{Client, Credentials, Endpoint, Events, Failure, Method, Outcome, Target};
 use crate::error::{Error, Result};
+use crate::measure::Stop;
+
+/// The longest delay before a call notices Ctrl-C.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Makes one unary call and waits for its response. The client must have no other call in flight.
 ///
@@ -23,25 +27,33 @@ pub(crate) fn call_unary<A: Message + Default>(
     method: Method,
     request: &impl Message,
 ) -> Result<A, Failure> {
-    let deadline = Instant::now() + CONNECT_TIMEOUT;
-    let mut events = Events::new();
+    call_within(client, connection, method, request, CONNECT_TIMEOUT, &Stop::default())
+}
+
+/// Like [`call_unary`], for a call that may take long. After Ctrl-C it fails as if `timeout` had passed.
+pub(crate) fn call_within<A: Message + Default>(
+    client: &mut Client,
+    connection: usize,
+    method: Method,
+    request: &impl Message,
+    timeout: Duration,
+    stop: &Stop,
+) -> Result<A, Failure> {
+    let (deadline, mut events) = (Instant::now() + timeout, Events::new());
     client.call(connection, method, &request.encode_to_vec(), 0);
-    while Instant::now() < deadline {
-        let polled = client.poll(deadline, &mut events);
+    while Instant::now() < deadline && stop.check().is_ok() {
+        let polled = client.poll(deadline.min(Instant::now() + POLL_INTERVAL), &mut events);
         polled.map_err(|error| Failure::Lost(error.to_string().into()))?;
-        if let Some(event) = events.iter().next() {
-            match event.outcome {
-                Outcome::Response(bytes) => {
-                    return A::decode(bytes).map_err(|_| Failure::Invalid("the message is malformed"));
-                }
-                Outcome::Failed(failure) => return Err(failure.clone()),
-                Outcome::Message(_) | Outcome::Ended => {
-                    return Err(Failure::Invalid("not a unary response"));
-                }
+        let Some(event) = events.iter().next() else { continue };
+        return match event.outcome {
+            Outcome::Response(bytes) => {
+                A::decode(bytes).map_err(|_| Failure::Invalid("the message is malformed"))
             }
-        }
+            Outcome::Failed(failure) => Err(failure.clone()),
+            Outcome::Message(_) | Outcome::Ended => Err(Failure::Invalid("not a unary response")),
+        };
     }
-    Err(Failure::Lost(format!("no response within {CONNECT_TIMEOUT:?}").into()))
+    Err(Failure::Lost(format!("no response within {timeout:?}").into()))
 }
 
 /// Authenticates if there are credentials, and checks that all endpoints are etcd members of one cluster. Returns the
@@ -62,8 +74,7 @@ pub(crate) fn log_in(target: &mut Target, credentials: Option<&Credentials>) -> 
     let mut first: Option<(u64, String)> = None;
     let mut first_members: Option<Vec<(u64, Vec<String>)>> = None;
     for connection in 0..endpoints {
-        let response: StatusResponse = call_unary(&mut client, connection, Method::Status, &StatusRequest {})
-            .map_err(|failure| endpoint_error(target, connection, &advice(&failure)))?;
+        let response = status(&mut client, target, connection)?;
         let cluster = response.header.map_or(0, |header| header.cluster_id);
         let (known, _) = first.get_or_insert((cluster, response.version));
         if *known != cluster {
@@ -88,9 +99,7 @@ pub(crate) fn log_in(target: &mut Target, credentials: Option<&Credentials>) -> 
 pub(crate) fn find_leader(target: &Target) -> Result<Endpoint> {
     let mut client = Client::connect(target, target.endpoints.len())?;
     for (connection, endpoint) in target.endpoints.iter().enumerate() {
-        let status: StatusResponse =
-            call_unary(&mut client, connection, Method::Status, &StatusRequest {})
-                .map_err(|failure| endpoint_error(target, connection, &advice(&failure)))?;
+        let status = status(&mut client, target, connection)?;
         if status.header.is_some_and(|header| header.member_id == status.leader) {
             return Ok(endpoint.clone());
         }
@@ -103,10 +112,14 @@ pub(crate) fn find_leader(target: &Target) -> Result<Endpoint> {
 /// The cluster's id and client URLs, which are the same at each of its members.
 pub(crate) fn identify_cluster(target: &Target) -> Result<String> {
     let mut client = Client::connect(target, 1)?;
-    let status: StatusResponse = call_unary(&mut client, 0, Method::Status, &StatusRequest {})
-        .map_err(|failure| endpoint_error(target, 0, &advice(&failure)))?;
+    let status = status(&mut client, target, 0)?;
     let urls = Vec::from_iter(members(&mut client, 0).into_iter().flatten().flat_map(|(_, urls)| urls));
     Ok(format!("{:x} at {}", status.header.unwrap_or_default().cluster_id, urls.join(",")))
+}
+
+fn status(client: &mut Client, target: &Target, connection: usize) -> Result<StatusResponse> {
+    let status = call_unary(client, connection, Method::Status, &StatusRequest {});
+    status.map_err(|failure| endpoint_error(target, connection, &advice(&failure)))
 }
 
 /// The sorted member ids and client URLs that this endpoint reports. `None` if the call fails.

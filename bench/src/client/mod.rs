@@ -48,7 +48,7 @@ use rustix::io::Errno;
 
 use self::connection::{CloseReason, Connection, RequestHeaders};
 pub(crate) use self::events::{Event, Events, Failure, Outcome, is_token_rejection};
-pub(crate) use self::login::{call_unary, find_leader, identify_cluster, log_in};
+pub(crate) use self::login::{call_unary, call_within, find_leader, identify_cluster, log_in};
 use self::socket::{Sent, Socket};
 use self::stream::CallKind;
 use self::target::CONNECT_TIMEOUT;
@@ -165,7 +165,7 @@ impl Client {
             let link = Link::open(target, index, &mut buffer)?;
             let data = epoll::EventData::new_u64(index as u64);
             let socket = link.socket.as_ref().expect("the link was just opened");
-            epoll::add(&epoll, socket, data, epoll::EventFlags::IN).map_err(system)?;
+            epoll::add(&epoll, &socket.stream, data, epoll::EventFlags::IN).map_err(system)?;
             links.push(link);
         }
         // An open loop sleeps until the next call is due, and the default timer slack is longer than that gap.
@@ -209,33 +209,26 @@ impl Client {
             let link = &mut self.links[index];
             link.is_dirty = false;
             // A blocked link is sent when epoll reports it writable.
-            if link.is_write_blocked {
-                continue;
+            if !link.is_write_blocked {
+                self.send_on(index, events);
             }
-            let result = link.send();
-            self.handle_send_result(index, result, events);
         }
     }
 
-    /// Updates the link's epoll interest after a send, or fails the link.
-    fn handle_send_result(&mut self, index: usize, result: Result<Sent, CloseReason>, events: &mut Events) {
+    /// Sends a link's data. Then it updates the link's epoll interest, or fails the link.
+    fn send_on(&mut self, index: usize, events: &mut Events) {
         let link = &mut self.links[index];
-        match result {
-            Ok(sent) => {
-                let write_blocked = sent == Sent::Partial;
-                if write_blocked != link.is_write_blocked {
-                    link.is_write_blocked = write_blocked;
-                    let out = if write_blocked { epoll::EventFlags::OUT } else { epoll::EventFlags::empty() };
-                    let data = epoll::EventData::new_u64(index as u64);
-                    if let Some(socket) = &link.socket
-                        && let Err(error) =
-                            epoll::modify(&self.epoll, socket, data, epoll::EventFlags::IN | out)
-                    {
-                        link.fail(CloseReason::Io(error.into()), events);
-                    }
-                }
-            }
-            Err(reason) => link.fail(reason, events),
+        let is_blocked = match link.send() {
+            Ok(sent) => sent == Sent::Partial,
+            Err(reason) => return link.fail(reason, events),
+        };
+        let out = if is_blocked { epoll::EventFlags::OUT } else { epoll::EventFlags::empty() };
+        let data = epoll::EventData::new_u64(index as u64);
+        if std::mem::replace(&mut link.is_write_blocked, is_blocked) != is_blocked
+            && let Some(socket) = &link.socket
+            && let Err(error) = epoll::modify(&self.epoll, &socket.stream, data, epoll::EventFlags::IN | out)
+        {
+            link.fail(CloseReason::Io(error.into()), events);
         }
     }
 
@@ -259,9 +252,7 @@ impl Client {
             Err(error) => Err(error.into()),
         }
     }
-}
 
-impl Client {
     /// The number of connections, including lost ones, on which every call fails.
     pub(crate) fn connections(&self) -> usize {
         self.links.len()
@@ -318,10 +309,8 @@ impl Client {
         for at in 0..self.ready.len() {
             let ready = self.ready[at];
             let (index, flags) = (ready.data.u64() as usize, ready.flags);
-            let link = &mut self.links[index];
             if flags.contains(epoll::EventFlags::OUT) {
-                let result = link.send();
-                self.handle_send_result(index, result, events);
+                self.send_on(index, events);
             }
             let link = &mut self.links[index];
             match link.receive(&mut self.buffer, events) {
@@ -367,7 +356,7 @@ impl Link {
             self.receive(buffer, &mut nothing)?;
         }
         match &self.socket {
-            Some(socket) => Ok(socket.set_nonblocking()?),
+            Some(socket) => Ok(socket.stream.set_nonblocking(true)?),
             None => Err(CloseReason::Closed),
         }
     }
@@ -376,9 +365,6 @@ impl Link {
         let Some(socket) = &mut self.socket else { return Ok(Sent::All) };
         if self.connection.out.len() > MAX_UNSENT_BYTES {
             return Err(CloseReason::Protocol("the server does not read the requests"));
-        }
-        if self.connection.out.is_empty() && matches!(socket, Socket::Plain(_)) {
-            return Ok(Sent::All);
         }
         Ok(socket.send(&mut self.connection.out)?)
     }

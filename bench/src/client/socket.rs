@@ -2,20 +2,18 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
-pub(super) enum Socket {
-    Plain(TcpStream),
-    Tls(Box<Tls>),
+pub(super) struct Socket {
+    pub(super) stream: TcpStream,
+    tls: Option<Box<Tls>>,
 }
 
-pub(super) struct Tls {
-    stream: TcpStream,
+struct Tls {
     session: ClientConnection,
     /// The plaintext of the last read.
     plain: Vec<u8>,
@@ -33,59 +31,39 @@ pub(super) enum Sent {
 impl Socket {
     /// Performs the TLS handshake, if any. `timeout` applies to each read and write.
     pub(super) fn open(
-        stream: TcpStream,
+        mut stream: TcpStream,
         tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
         timeout: Duration,
     ) -> io::Result<Socket> {
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;
-        let Some((config, name)) = tls else { return Ok(Socket::Plain(stream)) };
+        let Some((config, name)) = tls else { return Ok(Socket { stream, tls: None }) };
         let mut session = ClientConnection::new(config, name).map_err(io::Error::other)?;
         // The caller limits the output buffer, so rustls does not need to.
         session.set_buffer_limit(None);
-        let mut tls = Tls { stream, session, plain: Vec::new(), is_peer_closed: false };
-        while tls.session.is_handshaking() {
-            tls.session.complete_io(&mut tls.stream)?;
+        while session.is_handshaking() {
+            session.complete_io(&mut stream)?;
         }
-        Ok(Socket::Tls(Box::new(tls)))
-    }
-
-    pub(super) fn set_nonblocking(&self) -> io::Result<()> {
-        match self {
-            Socket::Plain(stream) => stream.set_nonblocking(true),
-            Socket::Tls(tls) => tls.stream.set_nonblocking(true),
-        }
+        Ok(Socket { stream, tls: Some(Box::new(Tls { session, plain: Vec::new(), is_peer_closed: false })) })
     }
 
     /// Sends as much of `out` as the socket accepts and removes it. With TLS, rustls buffers the rest.
     pub(super) fn send(&mut self, out: &mut Vec<u8>) -> io::Result<Sent> {
-        let tls = match self {
-            Socket::Plain(stream) => {
-                let mut sent = 0;
-                let result = loop {
-                    match stream.write(&out[sent..]) {
-                        Ok(length) => sent += length,
-                        Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                        Err(error) if error.kind() == ErrorKind::WouldBlock => break Ok(Sent::Partial),
-                        Err(error) => break Err(error),
-                    }
-                    if sent == out.len() {
-                        break Ok(Sent::All);
-                    }
-                };
-                out.drain(..sent);
-                return result;
+        let Some(tls) = &mut self.tls else {
+            let mut sent = 0;
+            while sent < out.len()
+                && let Some(length) = unless_blocked(|| self.stream.write(&out[sent..]))?
+            {
+                sent += length;
             }
-            Socket::Tls(tls) => tls,
+            out.drain(..sent);
+            return Ok(if out.is_empty() { Sent::All } else { Sent::Partial });
         };
         tls.session.writer().write_all(out)?;
         out.clear();
         while tls.session.wants_write() {
-            match tls.session.write_tls(&mut tls.stream) {
-                Ok(_) => {}
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Sent::Partial),
-                Err(error) => return Err(error),
+            if unless_blocked(|| tls.session.write_tls(&mut self.stream))?.is_none() {
+                return Ok(Sent::Partial);
             }
         }
         Ok(Sent::All)
@@ -93,27 +71,16 @@ impl Socket {
 
     /// The server has sent close_notify. The TCP connection may still be open.
     pub(super) fn is_peer_closed(&self) -> bool {
-        matches!(self, Socket::Tls(tls) if tls.is_peer_closed)
+        self.tls.as_ref().is_some_and(|tls| tls.is_peer_closed)
     }
 
     /// Reads once into `buffer`. Returns an empty slice if no data is available, and `None` at the end of the stream.
     pub(super) fn receive<'b>(&'b mut self, buffer: &'b mut [u8]) -> io::Result<Option<&'b [u8]>> {
-        let stream = match self {
-            Socket::Plain(stream) => stream,
-            Socket::Tls(tls) => &mut tls.stream,
-        };
-        let length = loop {
-            match stream.read(buffer) {
-                Ok(0) => return Ok(None),
-                Ok(length) => break length,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Some(&[])),
-                Err(error) => return Err(error),
-            }
-        };
-        match self {
-            Socket::Plain(_) => Ok(Some(&buffer[..length])),
-            Socket::Tls(tls) => tls.decrypt(&buffer[..length]).map(Some),
+        match (unless_blocked(|| self.stream.read(buffer))?, &mut self.tls) {
+            (None, _) => Ok(Some(&[])),
+            (Some(0), _) => Ok(None),
+            (Some(length), None) => Ok(Some(&buffer[..length])),
+            (Some(length), Some(tls)) => tls.decrypt(&buffer[..length]).map(Some),
         }
     }
 }
@@ -133,11 +100,13 @@ impl Tls {
     }
 }
 
-impl AsFd for Socket {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        match self {
-            Socket::Plain(stream) => stream.as_fd(),
-            Socket::Tls(tls) => tls.stream.as_fd(),
+/// Repeats a call that a signal has interrupted. `None` if it would block.
+fn unless_blocked(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
+            result => return result.map(Some),
         }
     }
 }

@@ -174,23 +174,13 @@ impl Flags {
         let first = !self.is_changed(name);
         let value = self.values.get_mut(name).expect("only known flags are set");
         let result = match value {
-            Value::Bool(value) => {
-                parse_bool(text).map(|parsed| *value = parsed).inspect_err(|_| *value = false)
-            }
-            Value::Int(value) => parse_int(text, 0).map(|parsed| *value = parsed).inspect_err(|_| *value = 0),
-            Value::Uint(value) => {
-                parse_uint(text, 0).map(|parsed| *value = parsed).inspect_err(|_| *value = 0)
-            }
-            Value::Duration(nanos) => {
-                parse_duration(text).map(|parsed| *nanos = parsed).inspect_err(|_| *nanos = 0)
-            }
-            Value::Text(value) => match std::str::from_utf8(text) {
-                Ok(text) => {
-                    text.clone_into(value);
-                    Ok(())
-                }
-                Err(_) => Err("it is not UTF-8".to_owned()),
-            },
+            Value::Bool(value) => set_or_zero(value, parse_bool(text)),
+            Value::Int(value) => set_or_zero(value, parse_int(text, 0)),
+            Value::Uint(value) => set_or_zero(value, parse_uint(text, 0)),
+            Value::Duration(nanos) => set_or_zero(nanos, parse_duration(text)),
+            Value::Text(value) => str::from_utf8(text)
+                .map(|text| text.clone_into(value))
+                .map_err(|_| "it is not UTF-8".to_owned()),
             Value::List(items) => {
                 if first {
                     items.clear();
@@ -211,9 +201,7 @@ impl Flags {
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             match arg.as_slice() {
-                b"--" => {
-                    positional.extend(args.by_ref().cloned());
-                }
+                b"--" => positional.extend(args.by_ref().cloned()),
                 [b'-', b'-', long @ ..] => self.parse_long(long, &mut args)?,
                 [b'-', short @ ..] if !short.is_empty() => self.parse_short(short, &mut args)?,
                 _ => positional.push(arg.clone()),
@@ -289,6 +277,11 @@ impl Flags {
             FlagError::Bad(format!("invalid argument {} for \"{name}\" flag: {why}", quote(value)))
         })
     }
+}
+
+fn set_or_zero<T: Default>(value: &mut T, parsed: Result<T, String>) -> Result<(), String> {
+    *value = T::default();
+    parsed.map(|parsed| *value = parsed)
 }
 
 /// Splits at commas, except inside double quotes.

@@ -85,11 +85,6 @@ impl Request {
             .header(headers::WITNESS, headers::WITNESS_VERSION)
     }
 
-    /// Adds the header that identifies this process, and asks for the receiver's.
-    pub(crate) fn with_process(self, process: &str) -> Request {
-        self.header(headers::PROCESS, process)
-    }
-
     pub(crate) fn to(self, url: &Url) -> Result<http::Request<Outgoing>> {
         let head =
             http::Request::builder().method(self.method).uri(self.path).header("host", url.authority());

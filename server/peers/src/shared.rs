@@ -49,6 +49,11 @@ impl TransportState {
         self.has_witness.load(Ordering::Relaxed)
     }
 
+    /// Adds the headers that identify this process, its member and its cluster.
+    pub(crate) fn with_identity(&self, request: Request) -> Request {
+        request.with_identity(&self.options).header(headers::PROCESS, &self.process)
+    }
+
     pub(crate) fn with_stored_form(&self, request: Request) -> Request {
         match &self.options.stored_form {
             Some(form) => request.header(headers::STORED_FORM, form),
@@ -57,7 +62,7 @@ impl TransportState {
     }
 
     /// Whether a peer's headers name this member's stored form.
-    pub(crate) fn is_own_stored_form(&self, head: &http::HeaderMap) -> bool {
+    pub(crate) fn is_own_stored_form(&self, head: &HeaderMap) -> bool {
         self.options
             .stored_form
             .as_ref()
@@ -99,18 +104,9 @@ impl TransportState {
         Error::Refused { status, text }
     }
 
-    /// Counts and logs the rejection of a caller that claims to be `from`.
-    pub(crate) fn record_rejection(&self, from: u64, rejection: &Rejection) {
-        self.record_rejected_request(from, rejection, None);
-    }
-
-    /// Like `record_rejection`, with the headers of the rejected request.
-    pub(crate) fn record_rejected_request(
-        &self,
-        from: u64,
-        rejection: &Rejection,
-        head: Option<&http::HeaderMap>,
-    ) {
+    /// Counts and logs the rejection of a caller that claims to be `from`. `head` has the headers of its request, if it
+    /// made one.
+    pub(crate) fn record_rejection(&self, from: u64, rejection: &Rejection, head: Option<&HeaderMap>) {
         let peer = lock(&self.membership).member(from);
         let label = peer.as_ref().map_or(UNKNOWN_LABEL, |peer| &peer.label);
         let topic = if peer.is_some() { Topic::Rejected } else { Topic::RejectedUnknown };
@@ -158,7 +154,6 @@ pub(crate) fn stream_rejected(shared: &TransportState, peer: &Peer, response: &R
     }
 }
 
-/// A caller that claims to be `from` was rejected. `head` has the headers of its request, if it made one.
 fn log_rejected(shared: &TransportState, from: u64, rejection: &Rejection, head: Option<&HeaderMap>) {
     let (local_member_id, cluster_id, from) = (&shared.label, hex(shared.options.cluster_id), hex(from));
     let header = |name| head.and_then(|head| headers::text(head, name));

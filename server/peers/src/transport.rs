@@ -42,7 +42,11 @@ impl Peers {
             max_inline_bytes: if offloads { MAX_INLINE_BYTES } else { usize::MAX },
             client,
             label: hex(options.member_id),
-            process: new_process_id(options.member_id),
+            process: format!(
+                "{:x}-{:016x}",
+                options.member_id,
+                RandomState::new().hash_one(SystemTime::now())
+            ),
             options,
             metrics,
             has_witness: Default::default(),
@@ -93,18 +97,24 @@ impl Peers {
 
     /// Calls `then` with a peer URL of this member, once another process with its ID is found there. It must not block.
     pub fn on_duplicate(&self, then: impl FnOnce(String) + Send + 'static) {
-        let found = find_duplicate(Arc::clone(&self.0));
+        let found = find_duplicate(self.clone());
         self.0.spawn(async move { then(found.await.to_string()) });
     }
 
     /// Makes `request` ask its receiver for what [`Peers::is_from_duplicate`] needs.
     pub fn with_process(&self, request: Request) -> Request {
-        request.with_process(&self.0.process)
+        request.header(headers::PROCESS, &self.0.process)
     }
 
     /// Whether another process with this member's ID has sent `response`. `None` if it lacks the header, like etcd's.
     pub fn is_from_duplicate(&self, response: &Response) -> Option<bool> {
-        is_from_duplicate(&self.0, response)
+        let process = response.header(headers::PROCESS)?;
+        let has_same_id = process.split_once('-').is_some_and(|(member, _)| member == self.0.label);
+        Some(
+            has_same_id
+                && process != self.0.process
+                && response.cluster_id() == Some(self.0.options.cluster_id),
+        )
     }
 
     /// Since when the stream from this peer has been open.
@@ -219,26 +229,16 @@ impl Flush for Peers {
 /// The minimum time between two searches for the other process.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-fn new_process_id(member_id: u64) -> String {
-    format!("{member_id:x}-{:016x}", RandomState::new().hash_one(SystemTime::now()))
-}
-
-/// Whether another process with this member's ID has sent `response`. `None` if it lacks the header.
-fn is_from_duplicate(shared: &TransportState, response: &Response) -> Option<bool> {
-    let process = response.header(headers::PROCESS)?;
-    let has_same_id = process.split_once('-').is_some_and(|(member, _)| member == shared.label);
-    Some(has_same_id && process != shared.process && response.cluster_id() == Some(shared.options.cluster_id))
-}
-
 /// Returns the URL of this member at which another process has its ID. Searches after each rejection by a peer.
-async fn find_duplicate(shared: Arc<TransportState>) -> Url {
+async fn find_duplicate(peers: Peers) -> Url {
+    let shared = &peers.0;
     loop {
         shared.rejected_as_duplicate.notified().await;
         let urls = lock(&shared.membership).local_urls();
         for url in urls {
-            let request = Request::get(probe::PATH).with_process(&shared.process);
+            let request = peers.with_process(Request::get(probe::PATH));
             let response = shared.client.send_unlimited(&url, request, shared.options.read_timeout).await;
-            if response.is_ok_and(|response| is_from_duplicate(&shared, &response) == Some(true)) {
+            if response.is_ok_and(|response| peers.is_from_duplicate(&response) == Some(true)) {
                 return url;
             }
         }

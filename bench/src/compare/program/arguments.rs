@@ -30,7 +30,7 @@ A command with https://{endpoint} is measured over TLS, with generated certifica
 {cert} and {key}, and their CA {cacert}.\n\nExit codes: 0 compared, 1 a server does not sync or requests failed, 2 the request cannot be \
 carried out or a server exited midway, 130 interrupted.";
 
-/// Compares two or more servers in turns on one disk: requests/s, latency, CPU, memory, bytes written.
+/// Compares two servers in turns on one disk: requests/s, latency, CPU, memory, bytes written.
 #[derive(Parser, Clone, Debug)]
 #[command(name = "graven-compare", version, after_help = HELP)]
 pub(super) struct Arguments {
@@ -41,24 +41,12 @@ pub(super) struct Arguments {
     /// The command that starts the second server.
     #[arg(long, value_name = "CMD", required_unless_present = "cores")]
     b: Option<String>,
-    /// The command that starts a third server.
-    #[arg(long, value_name = "CMD")]
-    c: Option<String>,
-    /// The command that starts a fourth server.
-    #[arg(long, value_name = "CMD")]
-    d: Option<String>,
     /// The name of the first server in the results. [default: the name of its binary]
     #[arg(long, value_name = "NAME")]
     name_a: Option<String>,
     /// The name of the second server.
     #[arg(long, value_name = "NAME")]
     name_b: Option<String>,
-    /// The name of the third server.
-    #[arg(long, value_name = "NAME", requires = "c")]
-    name_c: Option<String>,
-    /// The name of the fourth server.
-    #[arg(long, value_name = "NAME", requires = "d")]
-    name_d: Option<String>,
 
     /// The number of members per server. CPU, context switches, memory and bytes written are summed over all members.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
@@ -120,12 +108,6 @@ pub(super) struct Arguments {
     /// How often the leader fails in leader-killed and leader-frozen, in each round.
     #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) failures: u32,
-    /// The clients of leader-killed and leader-frozen.
-    #[arg(long, value_name = "COUNT", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1000))]
-    pub(super) failover_clients: u32,
-    /// In these loads, a request without a response fails after this time.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10s")]
-    pub(super) request_timeout: Duration,
     /// The client counts to run each load with. Each client has one request in flight.
     #[arg(long, value_name = "COUNT,...", value_delimiter = ',', default_value = "1,64,256", default_value_if("replay", ArgPredicate::IsPresent, "64"), default_value_if("loads", "sustained", "256"), value_parser = clap::value_parser!(u32).range(1..=100_000))]
     clients: Vec<u32>,
@@ -173,8 +155,6 @@ pub(super) enum Workload {
     Put,
     /// Linearizable reads of single keys.
     Range,
-    /// Serializable reads of single keys.
-    RangeSerializable,
     /// Linearizable reads of single keys on the followers.
     RangeFollowers,
     /// Half puts, half linearizable reads.
@@ -243,9 +223,6 @@ impl Workload {
                 Kind::Put
             }
             Workload::Range | Workload::RangeFollowers => Kind::Range(ReadOptions::default()),
-            Workload::RangeSerializable => {
-                Kind::Range(ReadOptions { serializable: true, ..ReadOptions::default() })
-            }
             _ => Kind::Mixed { reads: 0.5, options: ReadOptions::default() },
         }
     }
@@ -265,16 +242,10 @@ fn byte_rate(text: &str) -> Result<u64, &'static str> {
 impl Arguments {
     /// Validates the flags and returns the server commands.
     pub(super) fn commands(&self) -> Result<Vec<Command>> {
-        let given = [
-            ('a', Some(&self.a), &self.name_a),
-            ('b', self.b.as_ref(), &self.name_b),
-            ('c', self.c.as_ref(), &self.name_c),
-            ('d', self.d.as_ref(), &self.name_d),
-        ];
-        let given = given.into_iter().filter_map(|(letter, line, name)| Some((letter, line?, name)));
-        let mut commands = given
-            .map(|(letter, line, name)| Command::parse(letter, line, name.as_deref()))
-            .collect::<Result<Vec<Command>>>()?;
+        let mut commands = vec![Command::parse('a', &self.a, self.name_a.as_deref())?];
+        commands.extend(
+            self.b.as_ref().map(|line| Command::parse('b', line, self.name_b.as_deref())).transpose()?,
+        );
         make_names_unique(&mut commands);
         for command in &commands {
             let lacks =

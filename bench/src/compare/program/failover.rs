@@ -9,13 +9,16 @@ use api::etcdserverpb::PutRequest;
 use prost::Message;
 use rustix::process::Signal;
 
-use super::arguments::{Arguments, Workload, all_except};
+use super::arguments::{Workload, all_except};
 use crate::client::{Client, Events, Method, Outcome};
 use crate::compare::Failover;
 use crate::error::{Error, Result};
 use crate::measure::Stop;
 use crate::server::Cluster;
 
+const CLIENTS: u32 = 16;
+/// A request without a response fails after this time.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 const PROBE_TAG: u64 = 1 << 63;
 /// How long the clients write before the failure, and after the recovery.
@@ -28,21 +31,15 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const KEY: &[u8] = b"graven-bench/failover";
 
 /// Makes the leader fail once, and waits until it is a member again.
-pub(super) fn run(
-    cluster: &mut Cluster,
-    workload: Workload,
-    arguments: &Arguments,
-    stop: &Stop,
-) -> Result<Failover> {
+pub(super) fn run(cluster: &mut Cluster, workload: Workload, stop: &Stop) -> Result<Failover> {
     let leader = cluster.leader(stop)?;
     let survivors = all_except(leader, cluster.members.len());
     let mut client = Client::connect(&cluster.target(&survivors), survivors.len())?;
     let is_kill = workload == Workload::LeaderKilled;
     let member = &cluster.members[leader];
     let fail = || member.signal(if is_kill { Signal::KILL } else { Signal::STOP });
-    let mut failover =
-        Failover { name: workload.name(), clients: arguments.failover_clients, ..Failover::default() };
-    let measured = measure(&mut client, &mut failover, arguments.request_timeout, fail, stop);
+    let mut failover = Failover { name: workload.name(), clients: CLIENTS, ..Failover::default() };
+    let measured = measure(&mut client, &mut failover, fail, stop);
     // Also after an error, because a frozen process does not react to SIGTERM.
     member.signal(Signal::CONT);
     measured.map_err(|error| match error {
@@ -65,13 +62,7 @@ enum Writer {
     Waiting(u64, Instant),
 }
 
-fn measure(
-    client: &mut Client,
-    failover: &mut Failover,
-    timeout: Duration,
-    fail: impl Fn(),
-    stop: &Stop,
-) -> Result<()> {
+fn measure(client: &mut Client, failover: &mut Failover, fail: impl Fn(), stop: &Stop) -> Result<()> {
     let request = PutRequest { key: KEY.into(), value: vec![b'v'; 256].into(), ..PutRequest::default() };
     let (request, begun) = (request.encode_to_vec(), Instant::now());
     let mut writers = vec![Writer::Idle(begun); failover.clients as usize];
@@ -100,7 +91,7 @@ fn measure(
                 Writer::Idle(due) if now >= due && !is_ending => {
                     *writer = Writer::Waiting(send(number, 0), now)
                 }
-                Writer::Waiting(_, sent) if now >= sent + timeout => {
+                Writer::Waiting(_, sent) if now >= sent + REQUEST_TIMEOUT => {
                     failover.count(now - sent, false);
                     *writer = Writer::Idle(now);
                 }

@@ -13,7 +13,7 @@ use prost::Message;
 use rustix::process::Signal;
 
 use super::arguments::{LIST_PAGE, Workload};
-use crate::client::{Client, Events, Method, Outcome, Target};
+use crate::client::{Client, Method, Target, call_within};
 use crate::compare::{Beside, KindSample};
 use crate::error::{Error, Result};
 use crate::load::{self, End, Kind, Plan, Results, SnapshotLoad, Trace};
@@ -176,21 +176,9 @@ pub(super) fn call_on(
     request: &impl Message,
     stop: &Stop,
 ) -> Result<()> {
-    let failed = |why: String| Error::Wrong(format!("{} failed: {why}", method.path()));
-    let (mut events, began) = (Events::new(), Instant::now());
-    client.call(0, method, &request.encode_to_vec(), 0);
-    while began.elapsed() < TASK_TIMEOUT {
-        stop.check()?;
-        client
-            .poll(Instant::now() + POLL_INTERVAL, &mut events)
-            .map_err(|error| failed(error.to_string()))?;
-        match events.iter().next().map(|event| event.outcome) {
-            Some(Outcome::Failed(why)) => return Err(failed(why.to_string())),
-            Some(_) => return Ok(()),
-            None => {}
-        }
-    }
-    Err(failed(format!("no response within {TASK_TIMEOUT:?}")))
+    let result = call_within(client, 0, method, request, TASK_TIMEOUT, stop);
+    stop.check()?;
+    result.map_err(|why| Error::Wrong(format!("{} failed: {why}", method.path())))
 }
 
 // Checkpoints and backups, which no request starts. Graven's log tells when one has ended.

@@ -1,4 +1,4 @@
-//! `graven-compare`: measures two or more servers in turns on the same disk.
+//! `graven-compare`: measures servers in turns on the same disk.
 //!
 //! A round is one turn of each server. The order is reversed after each round, so that no server always follows the
 //! same one. A turn probes the disk, starts the server in a new directory, checks its durability ([`parity`]), puts all

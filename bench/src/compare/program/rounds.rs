@@ -141,7 +141,7 @@ impl<'a> Rounds<'a> {
             if workload.is_failover() {
                 self.progress.stage(&stage(&workload.name()));
                 for _ in 0..self.arguments.failures {
-                    failovers.push(failover::run(&mut server, *workload, self.arguments, self.stop)?);
+                    failovers.push(failover::run(&mut server, *workload, self.stop)?);
                 }
                 continue;
             }

@@ -6,16 +6,13 @@ use base64::alphabet::{Alphabet, STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
-use crate::protojson::tokens::{JsonError, Token, TokenKind, Tokens};
+use crate::protojson::tokens::{Token, TokenKind, Tokens};
 
 /// Encodes a JSON value as the message `of`. `Values` has already checked its syntax. The error is for the client.
 pub fn read(value: &[u8], of: &'static Message) -> Result<Vec<u8>, String> {
     let mut reader =
         Reader { tokens: Tokens::new(value), out: MessageBuilder::default(), levels: vec![Level::new(of)] };
-    match reader.run() {
-        Ok(()) => Ok(reader.out.finish()),
-        Err(error) => Err(error.text(value)),
-    }
+    reader.run().map(|()| reader.out.finish())
 }
 
 struct Level {
@@ -40,7 +37,7 @@ struct Reader<'v> {
 }
 
 impl Reader<'_> {
-    fn run(&mut self) -> Result<(), JsonError> {
+    fn run(&mut self) -> Result<(), String> {
         self.expect(&TokenKind::ObjectOpen)?;
         while let Some(level) = self.levels.last_mut() {
             let token = self.tokens.next()?;
@@ -48,7 +45,7 @@ impl Reader<'_> {
                 match token.is {
                     TokenKind::ArrayClose => level.list = None,
                     TokenKind::ObjectOpen => self.enter(field),
-                    _ => return token.is_unexpected(),
+                    _ => return self.tokens.unexpected(&token),
                 }
                 continue;
             }
@@ -60,15 +57,15 @@ impl Reader<'_> {
                     }
                 }
                 TokenKind::Text(name) => self.field(name, &token)?,
-                _ => return token.is_unexpected(),
+                _ => return self.tokens.unexpected(&token),
             }
         }
         Ok(())
     }
 
-    fn expect(&mut self, is: &TokenKind<'_>) -> Result<(), JsonError> {
+    fn expect(&mut self, is: &TokenKind<'_>) -> Result<(), String> {
         let token = self.tokens.next()?;
-        if token.is == *is { Ok(()) } else { token.is_unexpected() }
+        if token.is == *is { Ok(()) } else { self.tokens.unexpected(&token) }
     }
 
     fn enter(&mut self, field: &'static Field) {
@@ -78,7 +75,7 @@ impl Reader<'_> {
         }
     }
 
-    fn field(&mut self, name: &str, token: &Token<'_>) -> Result<(), JsonError> {
+    fn field(&mut self, name: &str, token: &Token<'_>) -> Result<(), String> {
         let level = self.levels.last_mut().expect("a field belongs to a message");
         let fields = level.of.fields;
         let by_json_name = fields.iter().position(|field| field.json_name == name);
@@ -88,7 +85,7 @@ impl Reader<'_> {
         };
         let field = &fields[position];
         if level.seen & 1 << position != 0 {
-            return JsonError::semantic(token.at, format!("duplicate field {}", token.raw()));
+            return self.tokens.invalid(token, &format!("duplicate field {}", token.raw()));
         }
         level.seen |= 1 << position;
         if self.tokens.peek() == b'n' {
@@ -109,7 +106,7 @@ impl Reader<'_> {
         if let Some(oneof) = field.oneof {
             if level.oneofs.contains(&oneof) {
                 let text = format!("error parsing {}, oneof {oneof} is already set", token.raw());
-                return JsonError::semantic(token.at, text);
+                return self.tokens.invalid(token, &text);
             }
             level.oneofs.push(oneof);
         }
@@ -122,7 +119,7 @@ impl Reader<'_> {
     }
 
     /// Reads one scalar. A default value is omitted, as in protobuf.
-    fn scalar(&mut self, field: &'static Field) -> Result<(), JsonError> {
+    fn scalar(&mut self, field: &'static Field) -> Result<(), String> {
         let token = self.tokens.next()?;
         let keeps_default = field.repeated || field.oneof.is_some();
         let done = match (&field.kind, &token.is) {
@@ -155,7 +152,7 @@ impl Reader<'_> {
         }
         let text =
             format!("invalid value for {} field {}: {}", name(&field.kind), field.json_name, token.raw());
-        JsonError::semantic(token.at, text)
+        self.tokens.invalid(&token, &text)
     }
 
     fn text(&mut self, field: &Field, value: &[u8], keeps_default: bool) {
@@ -226,7 +223,7 @@ fn decode(text: &str) -> Option<Vec<u8>> {
 /// A length precedes its contents but is known only after them. So the lengths are recorded and inserted in one pass at
 /// the end; moving the contents each time would cost time proportional to the nesting depth.
 #[derive(Default)]
-pub(crate) struct MessageBuilder {
+struct MessageBuilder {
     /// Everything but the lengths of nested messages.
     out: Vec<u8>,
     /// (offset in `out`, length) for each nested message, in order of offset.
@@ -237,26 +234,26 @@ pub(crate) struct MessageBuilder {
 
 impl MessageBuilder {
     /// A number, boolean or enum.
-    pub(crate) fn varint(&mut self, field: u32, value: u64) {
+    fn varint(&mut self, field: u32, value: u64) {
         encode_key(field, WireType::Varint, &mut self.out);
         encode_varint(value, &mut self.out);
     }
 
-    pub(crate) fn bytes(&mut self, field: u32, value: &[u8]) {
+    fn bytes(&mut self, field: u32, value: &[u8]) {
         encode_key(field, WireType::LengthDelimited, &mut self.out);
         encode_varint(value.len() as u64, &mut self.out);
         self.out.extend_from_slice(value);
     }
 
     /// Starts a nested message, which lasts until `close`.
-    pub(crate) fn open(&mut self, field: u32) {
+    fn open(&mut self, field: u32) {
         encode_key(field, WireType::LengthDelimited, &mut self.out);
         self.open.push((self.lengths.len(), 0));
         self.lengths.push((self.out.len(), 0));
     }
 
     /// Ends the innermost open message.
-    pub(crate) fn close(&mut self) {
+    fn close(&mut self) {
         let (number, within) = self.open.pop().expect("each end has a beginning");
         let (started, length) = &mut self.lengths[number];
         *length = self.out.len() - *started + within;
@@ -266,7 +263,7 @@ impl MessageBuilder {
         }
     }
 
-    pub(crate) fn finish(self) -> Vec<u8> {
+    fn finish(self) -> Vec<u8> {
         debug_assert!(self.open.is_empty());
         if self.lengths.is_empty() {
             return self.out;
@@ -294,19 +291,21 @@ fn integer(text: &[u8]) -> Option<i128> {
     let (whole, rest) = match rest {
         // No leading zeros.
         [b'0', rest @ ..] => (&[][..], rest),
-        _ => digits(rest).filter(|(whole, _)| !whole.is_empty())?,
+        [b'1'..=b'9', ..] => digits(rest),
+        _ => return None,
     };
     let (fraction, rest) = match rest {
-        [b'.', more @ ..] if more.first().is_some_and(u8::is_ascii_digit) => digits(more)?,
+        [b'.', more @ ..] if more.first().is_some_and(u8::is_ascii_digit) => digits(more),
         _ => (&[][..], rest),
     };
     let (exponent, rest) = match rest {
+        [b'e' | b'E', b'+' | b'-'] => return None,
         [b'e' | b'E', sign @ (b'+' | b'-'), more @ ..] => {
-            let (count, rest) = digits(more).filter(|_| !more.is_empty())?;
+            let (count, rest) = digits(more);
             (if *sign == b'-' { -small(count)? } else { small(count)? }, rest)
         }
         [b'e' | b'E', more @ ..] if !more.is_empty() => {
-            let (count, rest) = digits(more)?;
+            let (count, rest) = digits(more);
             (small(count)?, rest)
         }
         _ => (0, rest),
@@ -318,9 +317,8 @@ fn integer(text: &[u8]) -> Option<i128> {
     Some(if negative { -value } else { value })
 }
 
-fn digits(text: &[u8]) -> Option<(&[u8], &[u8])> {
-    let count = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    Some(text.split_at(count))
+fn digits(text: &[u8]) -> (&[u8], &[u8]) {
+    text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count())
 }
 
 fn small(digits: &[u8]) -> Option<i64> {

@@ -1,43 +1,6 @@
-//! Tokenizes a JSON value whose syntax is already checked.
+//! Tokenizes a JSON value whose syntax is already checked. The errors have protojson's texts.
 
 use std::borrow::Cow;
-
-/// An error and its offset. The text is protojson's.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct JsonError {
-    pub(crate) at: usize,
-    pub(crate) what: ErrorKind,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ErrorKind {
-    Syntax(String),
-    Semantic(String),
-    /// Reported without a position.
-    UnexpectedEof,
-}
-
-impl JsonError {
-    pub(crate) fn syntax<T>(at: usize, text: String) -> Result<T, JsonError> {
-        Err(JsonError { at, what: ErrorKind::Syntax(text) })
-    }
-
-    pub(crate) fn semantic<T>(at: usize, text: String) -> Result<T, JsonError> {
-        Err(JsonError { at, what: ErrorKind::Semantic(text) })
-    }
-
-    pub(crate) fn text(&self, value: &[u8]) -> String {
-        let before = &value[..self.at];
-        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-        let last = before.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
-        let column = String::from_utf8_lossy(last).chars().count() + 1;
-        match &self.what {
-            ErrorKind::Syntax(text) => format!("proto: syntax error (line {line}:{column}): {text}"),
-            ErrorKind::Semantic(text) => format!("proto: (line {line}:{column}): {text}"),
-            ErrorKind::UnexpectedEof => "proto: unexpected EOF".into(),
-        }
-    }
-}
 
 /// A token. Field names are strings; commas and colons are skipped.
 pub(crate) struct Token<'v> {
@@ -62,10 +25,6 @@ impl Token<'_> {
     pub(crate) fn raw(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(self.raw)
     }
-
-    pub(crate) fn is_unexpected<T>(&self) -> Result<T, JsonError> {
-        JsonError::syntax(self.at, format!("unexpected token {}", self.raw()))
-    }
 }
 
 pub(crate) struct Tokens<'v> {
@@ -78,13 +37,32 @@ impl<'v> Tokens<'v> {
         Tokens { value, at: 0 }
     }
 
+    /// The error of a valid token that has no meaning at its place.
+    pub(crate) fn invalid<T>(&self, token: &Token<'_>, text: &str) -> Result<T, String> {
+        Err(format!("proto: ({}): {text}", self.position(token.at)))
+    }
+
+    pub(crate) fn unexpected<T>(&self, token: &Token<'_>) -> Result<T, String> {
+        self.syntax_error(token.at, &format!("unexpected token {}", token.raw()))
+    }
+
+    fn syntax_error<T>(&self, at: usize, text: &str) -> Result<T, String> {
+        Err(format!("proto: syntax error ({}): {text}", self.position(at)))
+    }
+
+    fn position(&self, at: usize) -> String {
+        let lines = self.value[..at].split(|byte| *byte == b'\n');
+        let last = String::from_utf8_lossy(lines.clone().next_back().unwrap_or_default());
+        format!("line {}:{}", lines.count(), last.chars().count() + 1)
+    }
+
     pub(crate) fn peek(&mut self) -> u8 {
         let between = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b',' | b':');
         self.at += self.value[self.at..].iter().take_while(between).count();
         self.value.get(self.at).copied().unwrap_or_default()
     }
 
-    pub(crate) fn next(&mut self) -> Result<Token<'v>, JsonError> {
+    pub(crate) fn next(&mut self) -> Result<Token<'v>, String> {
         let first = self.peek();
         let (at, rest) = (self.at, &self.value[self.at..]);
         let (length, is) = match first {
@@ -108,7 +86,7 @@ impl<'v> Tokens<'v> {
         Ok(Token { at, raw: &rest[..length], is })
     }
 
-    pub(crate) fn skip(&mut self) -> Result<(), JsonError> {
+    pub(crate) fn skip(&mut self) -> Result<(), String> {
         let mut open = 0_usize;
         loop {
             match self.next()?.is {
@@ -123,14 +101,14 @@ impl<'v> Tokens<'v> {
     }
 
     /// Decodes the contents of the string at the current position.
-    fn text(&self, inner: &'v [u8]) -> Result<Cow<'v, str>, JsonError> {
+    fn text(&self, inner: &'v [u8]) -> Result<Cow<'v, str>, String> {
         let Ok(plain) = std::str::from_utf8(inner) else {
             // protojson reports an earlier invalid escape first.
             let valid = inner.utf8_chunks().next().map_or("", |chunk| chunk.valid());
             if valid.contains('\\') && !valid.ends_with('\\') {
                 self.unescape(valid)?;
             }
-            return JsonError::syntax(self.at, "invalid UTF-8 in string".into());
+            return self.syntax_error(self.at, "invalid UTF-8 in string");
         };
         match plain.contains('\\') {
             false => Ok(Cow::Borrowed(plain)),
@@ -138,7 +116,7 @@ impl<'v> Tokens<'v> {
         }
     }
 
-    fn unescape(&self, escaped: &str) -> Result<String, JsonError> {
+    fn unescape(&self, escaped: &str) -> Result<String, String> {
         let mut out = String::with_capacity(escaped.len());
         let mut rest = escaped;
         while let Some(at) = rest.find('\\') {
@@ -180,15 +158,10 @@ impl<'v> Tokens<'v> {
     }
 
     /// protojson quotes the six bytes where the second half should be, even beyond the end of the string.
-    fn unpaired_surrogate<T>(&self, rest: &str) -> Result<T, JsonError> {
+    fn unpaired_surrogate<T>(&self, rest: &str) -> Result<T, String> {
         let position = rest.as_ptr().addr() - self.value.as_ptr().addr();
-        match self.value.get(position..position + 6) {
-            Some(shown) => JsonError::syntax(
-                self.at,
-                format!("invalid escape code {} in string", base::text::quote(shown)),
-            ),
-            None => Err(JsonError { at: self.at, what: ErrorKind::UnexpectedEof }),
-        }
+        let shown = self.value.get(position..position + 6).ok_or("proto: unexpected EOF")?;
+        self.syntax_error(self.at, &format!("invalid escape code {} in string", base::text::quote(shown)))
     }
 }
 

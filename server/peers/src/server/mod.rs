@@ -70,7 +70,7 @@ impl Server {
             let accepted = acceptor.next().await;
             match Arc::clone(&self.connections).try_acquire_owned() {
                 Ok(permit) => _ = self.shared.spawn(Arc::clone(&self).serve(accepted, permit)),
-                Err(_) => self.shared.record_rejection(0, &Rejection::TooManyConnections),
+                Err(_) => self.shared.record_rejection(0, &Rejection::TooManyConnections, None),
             }
         }
     }

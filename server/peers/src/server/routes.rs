@@ -88,7 +88,7 @@ impl Server {
 
     fn record_rejection(&self, head: &Parts, rejection: &Rejection) {
         let from = headers::id(&head.headers, headers::FROM).unwrap_or_default();
-        self.shared.record_rejected_request(from, rejection, Some(&head.headers));
+        self.shared.record_rejection(from, rejection, Some(&head.headers));
     }
 
     /// Endpoints outside `/raft` accept callers that send no cluster ID.

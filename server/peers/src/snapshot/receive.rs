@@ -113,8 +113,8 @@ impl Destination {
 
     fn store(self, body: impl BufRead + 'static) -> Result<(), Rejection> {
         let mut body = decompress(body, self.compression)?;
-        let stored = store(&*self.raft, self.ids, self.history, &mut body);
-        self.counted.end(stored)
+        let head = SnapshotHeader { history: self.history, ..read_header(&mut body, self.ids)? };
+        Ok(self.counted.end(self.raft.receive(head, &mut body))?)
     }
 }
 
@@ -127,13 +127,8 @@ fn decompress(body: impl BufRead + 'static, compression: Compression) -> io::Res
     Ok(Box::new(decoder))
 }
 
-fn store(
-    raft: &dyn Raft,
-    ids: (u64, u64),
-    history: Range<u64>,
-    body: &mut dyn Read,
-) -> Result<(), Rejection> {
-    let ((from, to), mut length, mut head) = (ids, [0; 8], Vec::new());
+fn read_header(body: &mut dyn Read, (from, to): (u64, u64)) -> Result<SnapshotHeader, Rejection> {
+    let (mut length, mut head) = ([0; 8], Vec::new());
     body.read_exact(&mut length).map_err(|_| DecodeError::Garbled)?;
     let length = check_size(u64::from_be_bytes(length), MAX_HEADER_BYTES)?;
     if body.take(length as u64).read_to_end(&mut head).ok() != Some(length) {
@@ -142,7 +137,7 @@ fn store(
     match SnapshotHeader::decode(head.into())? {
         head if head.from != from => Err(Rejection::Sender),
         head if head.to != to => Err(Rejection::Receiver),
-        head => Ok(raft.receive(SnapshotHeader { history, ..head }, body)?),
+        head => Ok(head),
     }
 }
 

@@ -153,11 +153,7 @@ async fn post(
     produced: mpsc::Receiver<Chunk>,
 ) -> Result<(), Error> {
     let (body, consumed) = mpsc::channel(1);
-    let request = request
-        .with_identity(&shared.options)
-        .with_process(&shared.process)
-        .to(&url)?
-        .map(|_| Either::Right(ChunkStream(consumed)));
+    let request = shared.with_identity(request).to(&url)?.map(|_| Either::Right(ChunkStream(consumed)));
     let mut connection = shared.client.dialer().dial(&url).await?;
     let sent = Sent::default();
     let response = tokio::select! {
@@ -199,13 +195,13 @@ const LEVEL: i32 = -7;
 /// Chunks left uncompressed after one that kept more than two thirds of its size.
 const SKIPPED_CHUNKS: u32 = 15;
 
-pub(super) struct ChunkCompressor {
+struct ChunkCompressor {
     compressor: Compressor<'static>,
     chunks_to_skip: u32,
 }
 
 impl ChunkCompressor {
-    pub(super) fn new() -> io::Result<ChunkCompressor> {
+    fn new() -> io::Result<ChunkCompressor> {
         let mut compressor = Compressor::new(LEVEL)?;
         compressor.include_checksum(true)?;
         Ok(ChunkCompressor { compressor, chunks_to_skip: 0 })
@@ -213,7 +209,7 @@ impl ChunkCompressor {
 
     /// Compresses the next chunk. Each of the `secrets`, which ascend, is a frame of its own and stays as it is. So is
     /// each part between them, which is compressed. A chunk without secrets is one frame.
-    pub(super) fn compress(&mut self, chunk: &[u8], secrets: &[Range<usize>]) -> io::Result<Vec<u8>> {
+    fn compress(&mut self, chunk: &[u8], secrets: &[Range<usize>]) -> io::Result<Vec<u8>> {
         assert!(chunk.len() <= CHUNK_BYTES, "the lowest level would compress a longer chunk");
         if self.chunks_to_skip > 0 {
             self.chunks_to_skip -= 1;
@@ -366,7 +362,7 @@ enum Report {
 }
 
 async fn query(shared: &TransportState, url: &Url) -> Report {
-    let request = Request::get(PROGRESS_PATH).with_identity(&shared.options).with_process(&shared.process);
+    let request = shared.with_identity(Request::get(PROGRESS_PATH));
     match shared.client.send_unlimited(url, request, shared.options.write_timeout).await {
         Ok(response) if response.status == 200 => {
             response.text().parse().map_or(Report::Unknown, Report::Receiving)

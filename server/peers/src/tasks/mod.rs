@@ -117,8 +117,7 @@ impl Pipeline {
 
 async fn send(shared: &TransportState, url: Url, body: Bytes, timeout: Duration) -> Result<(), Error> {
     let request = Request::post("/raft").header("Content-Type", "application/protobuf").body(body);
-    let request =
-        shared.with_stored_form(request).with_identity(&shared.options).with_process(&shared.process);
+    let request = shared.with_identity(shared.with_stored_form(request));
     let response = shared.client.send_unlimited(&url, request, timeout).await?;
     if response.status == 204 { Ok(()) } else { Err(shared.error_from(&response)) }
 }

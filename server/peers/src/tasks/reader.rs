@@ -99,17 +99,15 @@ impl Reader<'_> {
         let options = &shared.options;
         let request = Request::get(format!("/raft/stream/{}/{}", self.kind.name(), shared.label))
             .header(headers::TO, &peer.label)
-            .header(headers::ACCEPT_COMPRESSION, headers::ZSTD)
-            .with_process(&shared.process);
+            .header(headers::ACCEPT_COMPRESSION, headers::ZSTD);
         let request = match shared.options.compression {
             Some(_) => request.header(headers::STREAM_COMPRESSION, headers::ZSTD),
             None => request,
         };
         // 0.6.0 takes the form from this request.
-        let request = shared.with_stored_form(request);
+        let request = shared.with_identity(shared.with_stored_form(request));
         let wire = shared.client.dialer().connect(&url).await?;
-        let mut stream =
-            StreamReader::open(wire, &url, request.with_identity(options), options.read_timeout).await?;
+        let mut stream = StreamReader::open(wire, &url, request, options.read_timeout).await?;
         if stream.status != 200 {
             let body = stream.read_to_end().await?;
             let response = Response { status: stream.status, body, headers: stream.headers };
@@ -119,7 +117,7 @@ impl Reader<'_> {
         let admitted = shared::check_cluster(&stream.headers, options)
             .and_then(|()| shared::check_witness(shared, peer, &stream.headers));
         if let Err(rejection) = admitted {
-            shared.record_rejected_request(peer.id, &rejection, Some(&stream.headers));
+            shared.record_rejection(peer.id, &rejection, Some(&stream.headers));
             return Err(Error::Broken(rejection.to_string()));
         }
         peer.set_accepts_stored_form(shared.is_own_stored_form(&stream.headers));
@@ -167,7 +165,7 @@ impl Reader<'_> {
         }
         if let Error::Malformed(malformed) = error {
             self.was_malformed = true;
-            self.shared.record_rejection(self.peer.id, &malformed.into());
+            self.shared.record_rejection(self.peer.id, &malformed.into(), None);
         }
     }
 
@@ -205,7 +203,7 @@ impl Reader<'_> {
         let last_entry = messages.iter().rev().find_map(|message| message.entries.last());
         self.last_entry = last_entry.map_or(self.last_entry, |entry| entry.index);
         if !messages.is_empty() && self.raft.deliver(messages) > 0 {
-            self.shared.record_rejection(self.peer.id, &Rejection::Busy);
+            self.shared.record_rejection(self.peer.id, &Rejection::Busy, None);
         }
         decoded
     }
@@ -219,7 +217,7 @@ impl Reader<'_> {
             };
             match admitted {
                 Ok(message) => messages.push(message),
-                Err(rejection) => self.shared.record_rejection(self.peer.id, &rejection),
+                Err(rejection) => self.shared.record_rejection(self.peer.id, &rejection, None),
             }
         }
         Ok(())

@@ -299,24 +299,12 @@ fn after(index: u64) -> (Bound<u64>, Bound<u64>) {
     (Bound::Excluded(index), Bound::Unbounded)
 }
 
-/// The record of member `id` as a single-member cluster. Starts from a database's members, and applies the later
-/// `raftpb.ConfChange`s from the log at `log`.
-pub fn single_member<'l>(
+/// The record of member `id` as a single-member cluster.
+pub(crate) fn as_single_member(
     id: u64,
-    stored: impl Iterator<Item = Member>,
-    changes: impl Iterator<Item = &'l Bytes>,
+    members: &Members,
     cluster: Cluster,
-    log: &Path,
 ) -> Result<(Member, Revisions), Error> {
-    let mut members = Members::new(stored, &[]);
-    for change in changes {
-        let invalid = |reason| Error::foreign(log, format!("a change of the members {reason}"));
-        members.apply_entry(change).map_err(invalid)?;
-    }
-    as_single_member(id, &members, cluster)
-}
-
-fn as_single_member(id: u64, members: &Members, cluster: Cluster) -> Result<(Member, Revisions), Error> {
     let Some(member) = members.known.get(&id) else { return Err(Error::Removed(id)) };
     if cluster == Cluster::AsIs && (members.known.len() > 1 || member.is_learner) {
         let others = members.known.values().filter(|other| other.id != id);

@@ -78,16 +78,14 @@ impl Log {
         for (number, path) in log.files.clone().iter().enumerate() {
             let mut records = Records::open(path, crc)?;
             loop {
-                let start = records.offset();
+                let start = records.offset;
                 match records.next()? {
                     Next::End => break,
-                    Next::Torn { offset } if number + 1 == log.files.len() => {
-                        log.torn_tail = Some(TornTail { path: path.clone(), offset });
+                    Next::Torn if number + 1 == log.files.len() => {
+                        log.torn_tail = Some(TornTail { path: path.clone(), offset: start });
                         break;
                     }
-                    Next::Torn { .. } => {
-                        return Err(records.corrupt("the record is incomplete"));
-                    }
+                    Next::Torn => return Err(records.corrupt("the record is incomplete")),
                     Next::Record { kind, data, location } => {
                         let at = Request { file: number, location, changes_state: false };
                         let taken = log.add_record(kind, data, at, applied);
@@ -99,7 +97,7 @@ impl Log {
                     }
                 }
             }
-            (crc, log.end) = (Some(records.crc()), records.offset());
+            (crc, log.end) = (Some(records.crc), records.offset);
         }
         if !has_metadata {
             return Err(Error::foreign(dir, "its log has no metadata record"));
@@ -185,10 +183,7 @@ impl Log {
         match kind {
             record::METADATA => {
                 let Metadata { node_id, cluster_id } = decode(data)?;
-                let identity = Identity {
-                    cluster_id: cluster_id.unwrap_or_default(),
-                    member_id: node_id.unwrap_or_default(),
-                };
+                let identity = Identity { cluster_id, member_id: node_id };
                 if self.identity != Identity::default() && self.identity != identity {
                     return Err("it belongs to another member".into());
                 }
@@ -198,14 +193,12 @@ impl Log {
             record::ENTRY => self.add_entry(decode(data)?, at, applied)?,
             record::STATE => {
                 let wire::HardState { term, vote, commit } = decode(data)?;
-                let commit = self.hard_state.commit.max(commit.unwrap_or_default());
-                self.hard_state =
-                    HardState { term: term.unwrap_or_default(), vote: vote.unwrap_or_default(), commit };
+                let commit = self.hard_state.commit.max(commit);
+                self.hard_state = HardState { term, vote, commit };
                 self.install_received(commit);
             }
             record::SNAPSHOT => {
                 let SnapshotRecord { index, term, .. } = decode(data)?;
-                let (index, term) = (index.unwrap_or_default(), term.unwrap_or_default());
                 if index == u64::MAX {
                     return Err(format!("a snapshot has index {index}"));
                 }
@@ -221,7 +214,7 @@ impl Log {
     }
 
     fn add_entry(&mut self, entry: Entry, at: Request, applied: u64) -> Result<(), String> {
-        let index = entry.index.unwrap_or_default();
+        let index = entry.index;
         // etcd writes the entries after a received snapshot before the hard state.
         if let Some(at) = self.received.filter(|at| at.index + 1 == index) {
             self.install_received(at.index);
@@ -238,13 +231,13 @@ impl Log {
             self.truncate(index);
         }
         (self.before, self.last) = (self.before.min(index - 1), index);
-        let term = entry.term.unwrap_or_default();
+        let term = entry.term;
         if self.terms.last_key_value().is_none_or(|(_, last)| *last != term) {
             self.terms.insert(index, term);
         }
         let mut changes_state = false;
         let data = entry.data.unwrap_or_default();
-        match effect_of(entry.kind.unwrap_or_default(), &data) {
+        match effect_of(entry.kind, &data) {
             Ok(Effect::Members(change)) => {
                 if matches!(change, Change::Attributes { .. }) {
                     *self.has_only_v3_attributes.get_or_insert(true) &= !is_v2(&data);
@@ -296,12 +289,8 @@ impl EntryReader<'_> {
         let data = record::data_at(&file, path, location)?;
         self.open = Some((number, file));
         let entry: Entry = decode(data).map_err(|reason| Error::foreign(path, reason))?;
-        let at = Position { index: entry.index.unwrap_or_default(), term: entry.term.unwrap_or_default() };
-        Ok(LogEntry {
-            at,
-            is_membership: entry.kind == Some(MEMBERSHIP),
-            data: entry.data.unwrap_or_default(),
-        })
+        let at = Position { index: entry.index, term: entry.term };
+        Ok(LogEntry { at, is_membership: entry.kind == MEMBERSHIP, data: entry.data.unwrap_or_default() })
     }
 }
 
@@ -368,18 +357,16 @@ impl LogWriter {
         let LogStart { identity, members, removed, version, at } = start;
         snapshot::write(snap_dir, *at, members, removed, version)?;
         let path = wal_dir.join(format!("{:016x}-{:016x}.wal", 0, 0));
-        let file = snapshot::create_new(&path)?;
+        let file = base::files::private().write(true).create_new(true).open(&path);
+        let file = file.map_err(Error::io("create", &path))?;
         let vote = identity.member_id;
         let mut log = LogWriter { path, file, buffer: Vec::new(), crc: 0, last: *at, vote };
         append(&mut log.buffer, record::CHECKSUM, 0, None);
-        log.add(record::METADATA, &Metadata { node_id: Some(vote), cluster_id: Some(identity.cluster_id) })?;
-        log.add(record::SNAPSHOT, &SnapshotRecord { index: Some(0), term: Some(0), conf_state: None })?;
+        log.add(record::METADATA, &Metadata { node_id: vote, cluster_id: identity.cluster_id })?;
+        log.add(record::SNAPSHOT, &SnapshotRecord { index: 0, term: 0, conf_state: None })?;
         log.add_state(log.all_committed())?;
-        let snapshot = SnapshotRecord {
-            index: Some(at.index),
-            term: Some(at.term),
-            conf_state: Some(conf_state_of(members)),
-        };
+        let snapshot =
+            SnapshotRecord { index: at.index, term: at.term, conf_state: Some(conf_state_of(members)) };
         log.add(record::SNAPSHOT, &snapshot)?;
         Ok(log)
     }
@@ -389,7 +376,7 @@ impl LogWriter {
         self.last = at;
         let kind = if is_membership { MEMBERSHIP } else { NORMAL };
         let data = (!data.is_empty()).then_some(data);
-        let entry = Entry { kind: Some(kind), term: Some(at.term), index: Some(at.index), data };
+        let entry = Entry { kind, term: at.term, index: at.index, data };
         self.add(record::ENTRY, &entry)
     }
 
@@ -411,7 +398,7 @@ impl LogWriter {
     }
 
     fn add_state(&mut self, HardState { term, vote, commit }: HardState) -> Result<(), Error> {
-        let state = wire::HardState { term: Some(term), vote: Some(vote), commit: Some(commit) };
+        let state = wire::HardState { term, vote, commit };
         self.add(record::STATE, &state)
     }
 
@@ -449,19 +436,19 @@ mod tests {
         let mut file = Vec::new();
         let mut crc = record::append(&mut file, record::CHECKSUM, 0, None);
         let mut add = |kind, data: Vec<u8>| crc = record::append(&mut file, kind, crc, Some(data.into()));
-        add(record::METADATA, Metadata { node_id: Some(1), cluster_id: Some(1) }.encode_to_vec());
+        add(record::METADATA, Metadata { node_id: 1, cluster_id: 1 }.encode_to_vec());
         for write in writes {
             match *write {
                 Entries(first, last, term) => (first..=last).for_each(|index| {
-                    let entry = Entry { term: Some(term), index: Some(index), ..Entry::default() };
+                    let entry = Entry { term, index, ..Entry::default() };
                     add(record::ENTRY, entry.encode_to_vec());
                 }),
                 Snapshot(index, term) => {
-                    let snapshot = SnapshotRecord { index: Some(index), term: Some(term), conf_state: None };
+                    let snapshot = SnapshotRecord { index, term, conf_state: None };
                     add(record::SNAPSHOT, snapshot.encode_to_vec());
                 }
                 Commit(commit) => {
-                    let state = wire::HardState { term: Some(2), vote: None, commit: Some(commit) };
+                    let state = wire::HardState { term: 2, vote: 0, commit };
                     add(record::STATE, state.encode_to_vec());
                 }
             }

@@ -84,15 +84,16 @@ struct Context {
 }
 
 impl Change {
-    pub(crate) fn of(change: &ConfChange) -> Result<Change, String> {
-        let id = change.node_id.unwrap_or_default();
-        let kind = change.kind.unwrap_or_default();
+    /// Decodes an entry's `raftpb.ConfChange`. The error describes an invalid one.
+    pub(crate) fn decode(data: &Bytes) -> Result<Change, String> {
+        let ConfChange { kind, node_id: id, context } =
+            ConfChange::decode(data.clone()).map_err(|error| format!("is garbled: {error}"))?;
         if kind == 1 {
             return Ok(Change::Remove(id));
         }
-        let context = change.context.as_deref().unwrap_or_default();
-        let Context { member, is_promote, max_learners } = serde_json::from_slice(context)
-            .map_err(|error| format!("describes member {id:x} in an unknown format: {error}"))?;
+        let Context { member, is_promote, max_learners } =
+            serde_json::from_slice(&context.unwrap_or_default())
+                .map_err(|error| format!("describes member {id:x} in an unknown format: {error}"))?;
         match kind {
             0 | 3 if is_promote => Ok(Change::Promote(id)),
             0 | 3 => Ok(Change::Add { member: Member { id, is_learner: kind == 3, ..member }, max_learners }),
@@ -111,9 +112,7 @@ impl Members {
 
     /// Applies an entry's `raftpb.ConfChange`. The error describes an invalid one.
     pub(crate) fn apply_entry(&mut self, data: &Bytes) -> Result<(), String> {
-        let change = ConfChange::decode(data.clone()).map_err(|error| format!("is garbled: {error}"))?;
-        self.apply(&Change::of(&change)?, None);
-        Ok(())
+        Change::decode(data).map(|change| self.apply(&change, None))
     }
 
     /// The current members, sorted by id.
@@ -196,7 +195,8 @@ mod tests {
 
     fn change(kind: i32, id: u64, context: &str) -> Change {
         let context = Some(context.to_owned().into());
-        Change::of(&ConfChange { kind: Some(kind), node_id: Some(id), context }).expect("as etcd has it")
+        Change::decode(&ConfChange { kind, node_id: id, context }.encode_to_vec().into())
+            .expect("as etcd has it")
     }
 
     #[test]

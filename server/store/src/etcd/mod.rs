@@ -22,7 +22,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-pub use directory::{Cluster, Directory, State, single_member};
+pub(crate) use directory::as_single_member;
+pub use directory::{Cluster, Directory, State};
 pub use log::{LogStart, LogWriter, TornTail};
 pub(crate) use members::{DEFAULT_MAX_LEARNERS, Members};
 pub use members::{Member, member_of, record_of};

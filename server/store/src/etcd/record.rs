@@ -49,8 +49,9 @@ pub(crate) struct Records {
     path: PathBuf,
     file: BufReader<File>,
     file_bytes: u64,
-    offset: u64,
-    crc: u32,
+    /// The end of the last record read, and the running checksum there.
+    pub(crate) offset: u64,
+    pub(crate) crc: u32,
 }
 
 pub(crate) enum Next {
@@ -62,9 +63,7 @@ pub(crate) enum Next {
     /// The end of the file, or zeros.
     End,
     /// A torn write, which is valid only at the end of the log.
-    Torn {
-        offset: u64,
-    },
+    Torn,
 }
 
 impl Records {
@@ -96,23 +95,18 @@ impl Records {
         Ok(records)
     }
 
-    pub(crate) fn crc(&self) -> u32 {
-        self.crc
-    }
-
     pub(crate) fn next(&mut self) -> Result<Next, Error> {
         let Raw { record, length, bytes, end } = match self.read()? {
             Frame::Complete(raw) => raw,
-            Frame::Truncated => return Ok(Next::Torn { offset: self.offset }),
+            Frame::Truncated => return Ok(Next::Torn),
             Frame::End => return Ok(Next::End),
         };
         let data = record.data.unwrap_or_default();
         let crc = crc32c::crc32c_append(self.crc, &data);
         let kind = record.kind.unwrap_or_default();
         if record.crc != Some(crc) || kind == 0 {
-            let offset = self.offset;
-            return match is_torn(offset + LENGTH_BYTES, &bytes) {
-                true => Ok(Next::Torn { offset }),
+            return match is_torn(self.offset + LENGTH_BYTES, &bytes) {
+                true => Ok(Next::Torn),
                 false => Err(self.corrupt("the record's checksum does not match")),
             };
         }
@@ -122,11 +116,6 @@ impl Records {
         let location = Location { offset: self.offset, length };
         (self.crc, self.offset) = (crc, end);
         Ok(Next::Record { kind, data, location })
-    }
-
-    /// The end of the last record read.
-    pub(crate) fn offset(&self) -> u64 {
-        self.offset
     }
 
     pub(crate) fn corrupt(&self, reason: impl Into<String>) -> Error {

@@ -8,7 +8,7 @@ use prost::Message as _;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use crate::etcd::members::{Change, decode_attributes};
-use crate::etcd::wire::{AttributesSet, ConfChange, V2Request, VersionSet};
+use crate::etcd::wire::{AttributesSet, V2Request, VersionSet};
 
 /// Types of entries.
 pub(crate) const NORMAL: i32 = 0;
@@ -49,10 +49,7 @@ pub(crate) fn effect_of(kind: i32, data: &Bytes) -> Result<Effect, String> {
     match kind {
         NORMAL if data.is_empty() => Ok(Effect::Nothing),
         NORMAL => request(data),
-        MEMBERSHIP => {
-            let change = ConfChange::decode(data.clone()).map_err(|error| format!("is garbled: {error}"))?;
-            Change::of(&change).map(Effect::Members)
-        }
+        MEMBERSHIP => Change::decode(data).map(Effect::Members),
         other => Err(format!("has type {other}, which etcd does not write")),
     }
 }
@@ -71,7 +68,6 @@ fn request(data: &Bytes) -> Result<Effect, String> {
             ATTRIBUTES => {
                 let AttributesSet { member_id, attributes } =
                     AttributesSet::decode(contents).map_err(|error| format!("is garbled: {error}"))?;
-                let attributes = attributes.unwrap_or_default();
                 let (name, client_urls) = (attributes.name, attributes.client_urls);
                 effect = Effect::Members(Change::Attributes { id: member_id, name, client_urls });
             }

@@ -71,15 +71,8 @@ fn read(path: PathBuf) -> Result<Option<LoadedSnapshot>, Error> {
         let valid = !data.is_empty() && file.crc == Some(crc32c::crc32c(&data));
         valid.then(|| Snapshot::decode(data).ok())?
     });
-    Ok(decoded.map(|Snapshot { data, metadata }| {
-        let SnapshotMetadata { conf_state, index, term } = metadata.unwrap_or_default();
-        let at = Position { index: index.unwrap_or_default(), term: term.unwrap_or_default() };
-        LoadedSnapshot {
-            path,
-            at,
-            data: data.unwrap_or_default(),
-            conf_state: conf_state.unwrap_or_default(),
-        }
+    Ok(decoded.map(|Snapshot { data, metadata: SnapshotMetadata { conf_state, index, term } }| {
+        LoadedSnapshot { path, at: Position { index, term }, data, conf_state }
     }))
 }
 
@@ -109,22 +102,12 @@ pub(crate) fn write(
     removed: &[u64],
     version: &str,
 ) -> Result<(), Error> {
-    let metadata = SnapshotMetadata {
-        conf_state: Some(conf_state_of(members)),
-        index: Some(at.index),
-        term: Some(at.term),
-    };
-    let snapshot =
-        Snapshot { data: Some(encode_v2_store(members, removed, version).into()), metadata: Some(metadata) };
+    let metadata = SnapshotMetadata { conf_state: conf_state_of(members), index: at.index, term: at.term };
+    let snapshot = Snapshot { data: encode_v2_store(members, removed, version).into(), metadata };
     let data: Bytes = snapshot.encode_to_vec().into();
     let file = SnapshotFile { crc: Some(crc32c::crc32c(&data)), data: Some(data) };
     let path = dir.join(format!("{:016x}-{:016x}.snap", at.term, at.index));
     base::files::create_synced(&path, &file.encode_to_vec()).map_err(Error::io("write", &path))
-}
-
-/// Fails if the file exists.
-pub(crate) fn create_new(path: &Path) -> Result<File, Error> {
-    base::files::private().write(true).create_new(true).open(path).map_err(Error::io("create", path))
 }
 
 /// What a snapshot's v2 store records.

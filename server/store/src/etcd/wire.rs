@@ -1,4 +1,5 @@
-//! The messages in the log and in snapshots. etcd encodes their numbers even if they are 0.
+//! The messages in the log and in snapshots. etcd encodes their numbers even if they are 0, as prost does for a
+//! `required` field. A missing one is read as 0.
 
 use bytes::Bytes;
 use prost::Message;
@@ -17,21 +18,21 @@ pub(crate) struct Record {
 /// `etcdserverpb.Metadata`
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Metadata {
-    #[prost(uint64, optional, tag = "1")]
-    pub(crate) node_id: Option<u64>,
-    #[prost(uint64, optional, tag = "2")]
-    pub(crate) cluster_id: Option<u64>,
+    #[prost(uint64, required, tag = "1")]
+    pub(crate) node_id: u64,
+    #[prost(uint64, required, tag = "2")]
+    pub(crate) cluster_id: u64,
 }
 
 /// `raftpb.Entry`
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Entry {
-    #[prost(int32, optional, tag = "1")]
-    pub(crate) kind: Option<i32>,
-    #[prost(uint64, optional, tag = "2")]
-    pub(crate) term: Option<u64>,
-    #[prost(uint64, optional, tag = "3")]
-    pub(crate) index: Option<u64>,
+    #[prost(int32, required, tag = "1")]
+    pub(crate) kind: i32,
+    #[prost(uint64, required, tag = "2")]
+    pub(crate) term: u64,
+    #[prost(uint64, required, tag = "3")]
+    pub(crate) index: u64,
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub(crate) data: Option<Bytes>,
 }
@@ -39,12 +40,12 @@ pub(crate) struct Entry {
 /// `raftpb.HardState`
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct HardState {
-    #[prost(uint64, optional, tag = "1")]
-    pub(crate) term: Option<u64>,
-    #[prost(uint64, optional, tag = "2")]
-    pub(crate) vote: Option<u64>,
-    #[prost(uint64, optional, tag = "3")]
-    pub(crate) commit: Option<u64>,
+    #[prost(uint64, required, tag = "1")]
+    pub(crate) term: u64,
+    #[prost(uint64, required, tag = "2")]
+    pub(crate) vote: u64,
+    #[prost(uint64, required, tag = "3")]
+    pub(crate) commit: u64,
 }
 
 /// `raftpb.ConfState`
@@ -61,10 +62,10 @@ pub(crate) struct ConfState {
 /// `walpb.Snapshot`
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotRecord {
-    #[prost(uint64, optional, tag = "1")]
-    pub(crate) index: Option<u64>,
-    #[prost(uint64, optional, tag = "2")]
-    pub(crate) term: Option<u64>,
+    #[prost(uint64, required, tag = "1")]
+    pub(crate) index: u64,
+    #[prost(uint64, required, tag = "2")]
+    pub(crate) term: u64,
     #[prost(message, optional, tag = "3")]
     pub(crate) conf_state: Option<ConfState>,
 }
@@ -81,30 +82,30 @@ pub(crate) struct SnapshotFile {
 /// `raftpb.Snapshot`
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Snapshot {
-    #[prost(bytes = "bytes", optional, tag = "1")]
-    pub(crate) data: Option<Bytes>,
-    #[prost(message, optional, tag = "2")]
-    pub(crate) metadata: Option<SnapshotMetadata>,
+    #[prost(bytes = "bytes", required, tag = "1")]
+    pub(crate) data: Bytes,
+    #[prost(message, required, tag = "2")]
+    pub(crate) metadata: SnapshotMetadata,
 }
 
 /// `raftpb.SnapshotMetadata`
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotMetadata {
-    #[prost(message, optional, tag = "1")]
-    pub(crate) conf_state: Option<ConfState>,
-    #[prost(uint64, optional, tag = "2")]
-    pub(crate) index: Option<u64>,
-    #[prost(uint64, optional, tag = "3")]
-    pub(crate) term: Option<u64>,
+    #[prost(message, required, tag = "1")]
+    pub(crate) conf_state: ConfState,
+    #[prost(uint64, required, tag = "2")]
+    pub(crate) index: u64,
+    #[prost(uint64, required, tag = "3")]
+    pub(crate) term: u64,
 }
 
 /// `raftpb.ConfChange`
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ConfChange {
-    #[prost(int32, optional, tag = "2")]
-    pub(crate) kind: Option<i32>,
-    #[prost(uint64, optional, tag = "3")]
-    pub(crate) node_id: Option<u64>,
+    #[prost(int32, required, tag = "2")]
+    pub(crate) kind: i32,
+    #[prost(uint64, required, tag = "3")]
+    pub(crate) node_id: u64,
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub(crate) context: Option<Bytes>,
 }
@@ -114,8 +115,8 @@ pub(crate) struct ConfChange {
 pub(crate) struct AttributesSet {
     #[prost(uint64, tag = "1")]
     pub(crate) member_id: u64,
-    #[prost(message, optional, tag = "2")]
-    pub(crate) attributes: Option<Attributes>,
+    #[prost(message, required, tag = "2")]
+    pub(crate) attributes: Attributes,
 }
 
 /// `membershippb.ClusterVersionSetRequest`

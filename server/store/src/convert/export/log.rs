@@ -13,8 +13,9 @@ use state::recovery::Revisions;
 use wal::{Entry, Summary};
 
 use crate::convert::{Error, Release};
-use crate::etcd;
-use crate::etcd::{Cluster, HardState, LogEntry, LogWriter, Position, covering, member_of, record_of};
+use crate::etcd::{
+    self, Cluster, HardState, LogEntry, LogWriter, Members, Position, covering, member_of, record_of,
+};
 
 /// A validated log. Its proposals are not loaded into memory.
 pub(super) struct Log {
@@ -83,10 +84,10 @@ impl Log {
         stored: &[MemberRecord],
         cluster: Cluster,
     ) -> Result<(MemberRecord, Revisions), Error> {
-        let changes = self.changes.iter().map(|change| &change.data);
-        let id = self.identity.member_id;
-        let (member, revisions) =
-            etcd::single_member(id, stored.iter().map(member_of), changes, cluster, &self.dir)?;
+        let mut members = Members::new(stored.iter().map(member_of), &[]);
+        let invalid = |reason| etcd::Error::foreign(&self.dir, format!("a change of the members {reason}"));
+        self.changes.iter().try_for_each(|change| members.apply_entry(&change.data)).map_err(invalid)?;
+        let (member, revisions) = etcd::as_single_member(self.identity.member_id, &members, cluster)?;
         Ok((record_of(&member), revisions))
     }
 
