@@ -1,10 +1,11 @@
 //! The keys and values. Each pair is computed from its number, so every process has the same data.
 
-mod json;
-
 use std::ops::Range;
 
 use anyhow::Result;
+use serde::{Deserialize, Serialize};
+
+use self::Part::{Digits, OneOf, Text};
 
 /// The first eight bytes make a key unique.
 pub const MIN_KEY_BYTES: usize = 8;
@@ -13,7 +14,7 @@ pub const LARGE_VALUE_BYTES: usize = 4 << 10;
 const POD_KEY: &[u8; 48] = b"/registry/pods/ns-000/pod-0000000000000000000000";
 
 /// How a store is filled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, Serialize, Deserialize)]
 pub enum Dataset {
     /// Random keys, put in one transaction.
     Random,
@@ -30,7 +31,7 @@ impl Dataset {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy)]
 pub struct Data {
     pub dataset: Dataset,
     pub key_bytes: usize,
@@ -84,14 +85,14 @@ impl Data {
 
     fn fill_value(self, value: &mut [u8], number: u64) {
         let seed = mix(!number);
-        if self.is_compressible { json::fill(value, seed) } else { fill_randomly(value, seed) }
+        if self.is_compressible { fill_with_json(value, seed) } else { fill_randomly(value, seed) }
     }
 }
 
 /// The pairs with consecutive numbers. They are computed one at a time, without allocations.
 pub struct Pairs {
-    data: Data,
-    numbers: Range<u64>,
+    pub data: Data,
+    pub numbers: Range<u64>,
 }
 
 /// A half-open range to delete, and the keys to put in it afterward.
@@ -137,15 +138,6 @@ impl Pairs {
         })
     }
 
-    #[cfg(feature = "lmdb")]
-    pub fn count(&self) -> u64 {
-        self.numbers.end - self.numbers.start
-    }
-
-    pub fn pair_bytes(&self) -> usize {
-        self.data.pair_bytes()
-    }
-
     /// Splits the pairs into parts of up to `length`.
     pub fn chunks(&self, length: usize) -> impl Iterator<Item = Pairs> {
         let end = self.numbers.end;
@@ -168,6 +160,66 @@ fn fill_randomly(bytes: &mut [u8], seed: u64) {
         *word = mix(seed.wrapping_add(step)).to_le_bytes();
     }
     rest.copy_from_slice(&mix(seed).to_le_bytes()[..rest.len()]);
+}
+
+enum Part {
+    Text(&'static str),
+    OneOf(&'static [&'static str]),
+    /// At most 16 random digits, and their base.
+    Digits(usize, u64),
+}
+
+const NAMES: &[&str] = &[
+    "ada", "alan", "barbara", "carlos", "dmitri", "elena", "fatima", "grace", "hiroshi", "ingrid", "jamal",
+    "kwame", "leslie", "mei", "noor", "priya",
+];
+
+/// It compresses like an application's JSON: fixed field names, words from short lists, and random digits.
+const RECORD: &[Part] = &[
+    Text(r#"{"id":"#),
+    OneOf(&["1", "2", "3", "4"]),
+    Digits(7, 10),
+    Text(r#","email":""#),
+    OneOf(NAMES),
+    Digits(3, 10),
+    OneOf(&["@example.com", "@example.org", "@mail.example.net"]),
+    Text(r#"","status":""#),
+    OneOf(&["active", "pending", "suspended", "closed"]),
+    Text(r#"","created_at":17"#),
+    Digits(8, 10),
+    Text(r#","session":""#),
+    Digits(12, 16),
+    Text(r#"","plan":""#),
+    OneOf(&["free", "team", "enterprise"]),
+    Text(r#"","verified":"#),
+    OneOf(&["true", "false"]),
+    Text("},"),
+];
+
+/// Writes records until `value` is full. The last one is cut off.
+fn fill_with_json(mut value: &mut [u8], seed: u64) {
+    let mut digits = [0; 16];
+    for (part, step) in RECORD.iter().cycle().zip(0..) {
+        let mut random = mix(seed.wrapping_add(step));
+        let text = match *part {
+            Text(text) => text.as_bytes(),
+            OneOf(words) => words[random as usize % words.len()].as_bytes(),
+            Digits(count, base) => {
+                for digit in &mut digits[..count] {
+                    let product = u128::from(random) * u128::from(base);
+                    *digit = b"0123456789abcdef"[(product >> 64) as usize];
+                    random = product as u64;
+                }
+                &digits[..count]
+            }
+        };
+        let (written, rest) = value.split_at_mut(text.len().min(value.len()));
+        written.copy_from_slice(&text[..written.len()]);
+        if rest.is_empty() {
+            return;
+        }
+        value = rest;
+    }
 }
 
 /// The name of a pod in one of 4,096 namespaces.
@@ -193,24 +245,13 @@ pub fn slices(pairs: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Vec<(&[u8], &[u
     pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect()
 }
 
-/// Each number below `keys` once, in random order. It needs no memory, which a turn may have little of.
-pub fn shuffled_numbers(keys: u64) -> impl Iterator<Item = u64> {
-    let end = keys.next_power_of_two();
-    // Both steps map the numbers below `end` one to one.
-    let scramble = move |number: u64| {
-        let product = number.wrapping_mul(0xbf58_476d_1ce4_e5b9) % end;
-        product ^ product >> (end.ilog2() / 2 + 1)
-    };
-    (0..end).map(move |number| scramble(scramble(scramble(number)))).filter(move |&number| number < keys)
-}
-
 /// An endless sequence of random numbers below `keys`.
 pub fn random_numbers(seed: u64, keys: u64) -> impl Iterator<Item = u64> {
     (0..).map(move |step| mix(mix(seed).wrapping_add(step)) % keys)
 }
 
 /// The number of values that were read, and a checksum of all their bytes and their order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checksum {
     pub values: u64,
     pub sum: u64,

@@ -1,84 +1,47 @@
 //! The directory of one store with one dataset, which later rows and later runs can reuse.
 
-use std::fs;
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::ValueEnum;
+use rustix::fs::Advice;
 
-use crate::arguments::{Args, name};
-use crate::cgroup::Cgroup;
+use crate::child::{Cgroup, Child};
 use crate::data::{Data, Dataset};
-use crate::files;
-use crate::report::{Figure, Report};
-use crate::rows::Row;
+use crate::rows::{Row, Stage};
 use crate::stores::{Kind, Settings};
-use crate::turn::{Purpose, Turn};
+use crate::table::Figure;
+use crate::turn::{Purpose, Report, Turn};
 use crate::usage::timed;
-
-/// What has happened to a directory. Only loading it again leads back to an earlier stage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub enum Stage {
-    Empty,
-    /// With two keys in each range of `Row::ReplaceRanges`.
-    Replaced,
-    Loaded,
-    /// With as many new keys as the store could put in its turn.
-    Grown,
-    Halved,
-    Quartered,
-    Popped,
-    Compacted,
-    /// Compacted without a deletion before.
-    Maintained,
-    /// Each key was updated once, in random order.
-    Aged,
-    /// Updated, with or without maintenance before.
-    Overwritten,
-    /// `Row::Updates` has run to its end. It counts as `Overwritten` too.
-    Updated,
-}
-
-impl Stage {
-    /// How many of the loaded keys the store has.
-    pub fn keys(self, loaded: u64) -> u64 {
-        match self {
-            Stage::Empty => 0,
-            Stage::Replaced => loaded / 2 * 2,
-            Stage::Loaded | Stage::Grown | Stage::Maintained => loaded,
-            Stage::Aged | Stage::Overwritten | Stage::Updated => loaded,
-            Stage::Halved => loaded.div_ceil(2),
-            Stage::Quartered => loaded.div_ceil(4),
-            Stage::Popped | Stage::Compacted => loaded.div_ceil(4) - loaded / 10,
-        }
-    }
-}
+use crate::{Args, name};
 
 pub struct Directory {
     pub kind: Kind,
-    pub data: Data,
-    pub keys: u64,
+    pub dataset: Dataset,
     /// The memory limit of the turns that only prepare a row.
     preparation_bytes: Option<u64>,
     path: PathBuf,
 }
 
 impl Directory {
-    pub fn new(args: &Args, kind: Kind, dataset: Dataset, keys: u64) -> Directory {
-        let data = args.data(dataset);
-        let Data { key_bytes, value_bytes, is_compressible, .. } = data;
+    pub fn new(args: &Args, kind: Kind, dataset: Dataset) -> Directory {
+        let (keys, Data { key_bytes, value_bytes, is_compressible, .. }) =
+            (args.keys(dataset), args.data(dataset));
         let values = if is_compressible { "-json" } else { "" };
         let layout =
             kind.layout_suffix(Settings { memory_bytes: args.load_memory_bytes(), ..args.settings(dataset) });
         let name =
             format!("{}-{}-{keys}-{key_bytes}-{value_bytes}{values}{layout}", name(&kind), name(&dataset));
         let preparation_bytes = args.load_memory_bytes().filter(|_| kind.is_graven());
-        Directory { kind, data, keys, preparation_bytes, path: args.dir.join(name) }
+        Directory { kind, dataset, preparation_bytes, path: args.dir.join(name) }
     }
 
     pub fn turn(&self, purpose: Purpose, row: Row) -> Turn {
-        let (kind, dataset, path) = (self.kind, self.data.dataset, self.store_path());
-        Turn { purpose, kind, dataset, loaded_keys: self.keys, row, range_length: 1, round: 0, path }
+        Turn { purpose, kind: self.kind, dataset: self.dataset, row, round: 0, path: self.store_path() }
     }
 
     /// Runs the rows that lead to `wanted`, without measuring them.
@@ -87,43 +50,38 @@ impl Directory {
         if found == Some(wanted) {
             return Ok(());
         }
-        let (before, row) = match wanted {
+        let row = match wanted {
             Stage::Empty => {
                 self.remove()?;
                 return Ok(fs::create_dir_all(self.store_path())?);
             }
             Stage::Overwritten => {
-                if !matches!(found, Some(Stage::Maintained | Stage::Updated)) {
+                if found != Some(Stage::Updated) {
                     self.prepare(Stage::Loaded)?;
                 }
                 return self.set_stage(Some(wanted));
             }
-            Stage::Replaced => (Stage::Empty, Row::ReplaceRanges),
-            Stage::Loaded if self.data.dataset == Dataset::Ascending => (Stage::Empty, Row::AscendingLoad),
-            Stage::Loaded => (Stage::Empty, Row::Load),
-            Stage::Grown => (Stage::Loaded, Row::Insert1000),
-            Stage::Halved => (Stage::Loaded, Row::DeleteRandom),
-            Stage::Quartered => (Stage::Halved, Row::DeleteAlternate),
-            Stage::Popped => (Stage::Quartered, Row::Pop),
-            Stage::Compacted => (Stage::Popped, Row::Compact),
-            Stage::Maintained => (Stage::Loaded, Row::Compact),
-            Stage::Aged => (Stage::Loaded, Row::Age),
-            Stage::Updated => (Stage::Overwritten, Row::Updates),
+            Stage::Loaded if self.dataset == Dataset::Ascending => Row::AscendingLoad,
+            _ => *Row::value_variants()
+                .iter()
+                .find(|row| row.stage_after() == wanted)
+                .expect("a row leads there"),
         };
-        self.prepare(before)?;
-        let _cgroup = self.preparation_bytes.map(Cgroup::create).transpose()?;
-        let (_, time) = timed(|| self.run(&self.turn(Purpose::Prepare, row), wanted))?;
+        self.prepare(row.stage_before())?;
+        let _cgroup = Cgroup::create(self.preparation_bytes)?;
+        let (_, time) = timed(|| self.run(self.turn(Purpose::Prepare, row)))?;
         eprintln!("prepared {} as {} in {time:.0?}", self.path.display(), name(&wanted));
         Ok(())
     }
 
-    /// Runs a turn that leads to the stage `after`. A change that is interrupted leaves the directory without a stage.
-    pub fn run(&self, turn: &Turn, after: Stage) -> Result<Report> {
+    /// Runs a turn that leads to its row's stage. A change that is interrupted leaves the directory without a stage.
+    pub fn run(&self, turn: Turn) -> Result<Report> {
+        let after = turn.row.stage_after();
         // Updates keep the values, so an interrupted turn of them leaves a store that the next one can use.
         if self.stage() != Some(after) && after != Stage::Updated {
             self.set_stage(None)?;
         }
-        let report = turn.run_in_new_process()?;
+        let report: Report = Child::Turn(turn).run()?;
         if matches!(after, Stage::Halved | Stage::Quartered | Stage::Popped) {
             let seconds = self.deferred_seconds() + report.figures[&Figure::DeferredTime];
             fs::write(self.path.join("deferred"), seconds.to_string())?;
@@ -149,11 +107,17 @@ impl Directory {
     pub fn copy(&self) -> Result<Option<Directory>> {
         let copy = Directory { path: self.path.join("copy"), ..*self };
         copy.remove()?;
-        if files::free_bytes(&self.path)? < 3 * files::disk_bytes(&self.path)? {
+        if free_bytes(&self.path)? < 3 * disk_bytes(&self.path)? {
             return Ok(None);
         }
         fs::create_dir(&copy.path)?;
-        files::copy(&self.store_path(), &copy.store_path())?;
+        // A hole or a shared block would make the next write to it slower than in the original.
+        let options = ["-a", "--sparse=never", "--reflink=never", "--"];
+        let status =
+            Command::new("cp").args(options).args([self.store_path(), copy.store_path()]).status()?;
+        ensure!(status.success(), "cp ended with {status}");
+        // `cp` leaves large folios in the page cache, in which small writes are slow.
+        evict(&copy.store_path())?;
         Ok(Some(copy))
     }
 
@@ -175,4 +139,34 @@ impl Directory {
     fn store_path(&self) -> PathBuf {
         self.path.join("data")
     }
+}
+
+/// The allocated space of a file, or of a directory with its contents. An open store may delete files meanwhile.
+pub fn disk_bytes(path: &Path) -> io::Result<u64> {
+    let metadata = fs::symlink_metadata(path)?;
+    let mut bytes = metadata.blocks() * 512;
+    if metadata.is_dir() {
+        for entry in fs::read_dir(path)? {
+            match entry.and_then(|entry| disk_bytes(&entry.path())) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                result => bytes += result?,
+            }
+        }
+    }
+    Ok(bytes)
+}
+
+pub fn free_bytes(path: &Path) -> Result<u64> {
+    let file_system = rustix::fs::statvfs(path)?;
+    Ok(file_system.f_bavail * file_system.f_frsize)
+}
+
+/// Syncs all files below `path`, and drops them from the page cache.
+pub fn evict(path: &Path) -> Result<()> {
+    if path.is_dir() {
+        return fs::read_dir(path)?.try_for_each(|entry| evict(&entry?.path()));
+    }
+    let file = File::open(path)?;
+    file.sync_all()?;
+    Ok(rustix::fs::fadvise(file, 0, None, Advice::DontNeed)?)
 }

@@ -2,16 +2,16 @@
 //!
 //! Each case runs in a new process, so that its memory has nothing from the preparation or from another case.
 
+use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
-use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use graven::{Options, Store};
+use serde::{Deserialize, Serialize};
 
-use crate::arguments::name;
+use crate::child::Child;
 use crate::data::{self, Dataset};
 use crate::usage::{Usage, repeat_during, timed};
 
@@ -22,7 +22,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const PUT_INTERVAL: Duration = Duration::from_millis(5);
 const OTHER_KEY: &str = "other writer";
 
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum Case {
     /// One transaction puts random keys of 24 + 150 bytes, with 256 MiB [5,000,000 keys]
     Transaction,
@@ -36,25 +36,23 @@ pub enum Case {
     Reader,
 }
 
-/// Prints a Markdown table, with each case at each size. Without sizes, each case has its own.
-pub fn print(parent: &Path, cases: &[Case], sizes: &[u64]) -> Result<()> {
+/// Prints a Markdown table. Without `keys`, each case has its own size.
+pub fn print(parent: &Path, cases: &[Case], keys: Option<u64>) -> Result<()> {
     fs::create_dir_all(parent)?;
-    Cost::print_header();
+    println!("| | keys | s | ns a key | anonymous MiB | MB written | another writer's longest put, ms |");
+    println!("|---|{}", "---:|".repeat(6));
     for &case in cases {
-        let own_size = [case.default_keys()];
-        let sizes = if sizes.is_empty() { &own_size[..] } else { sizes };
-        for &keys in sizes {
-            let dir = tempfile::tempdir_in(parent)?;
-            let _writer = case.prepare(dir.path(), keys)?;
-            case.run_in_new_process(dir.path(), keys)?;
-        }
+        let (dir, keys) = (tempfile::tempdir_in(parent)?, keys.unwrap_or(case.default_keys()));
+        let _writer = case.prepare(dir.path(), keys)?;
+        let row = Child::Goal { case, dir: dir.path().to_owned(), keys }.run::<String>();
+        println!("{}", row.with_context(|| format!("the case {}", crate::name(&case)))?);
     }
     Ok(())
 }
 
 impl Case {
-    /// Measures the case in this process, and prints its row.
-    pub fn run(self, dir: &Path, keys: u64) -> Result<()> {
+    /// Measures the case in this process, and returns its row.
+    pub fn run(self, dir: &Path, keys: u64) -> Result<String> {
         let (title, cost) = match self {
             Case::Transaction => ("one transaction", transaction(dir, keys)?),
             Case::Loader => ("a load in random order", load(dir, keys)?),
@@ -65,8 +63,7 @@ impl Case {
                 ("gets of another process", get(&reader, keys)?)
             }
         };
-        cost.print(title, keys);
-        Ok(())
+        Ok(cost.row(title, keys))
     }
 
     fn default_keys(self) -> u64 {
@@ -97,19 +94,10 @@ impl Case {
             Case::Reader => {
                 let writer = Options::new().shared(true).open(dir)?;
                 put_in_one_transaction(&writer, keys)?;
-                get(&writer, keys)?.print("gets of the writer", keys);
+                println!("{}", get(&writer, keys)?.row("gets of the writer", keys));
                 Ok(Some(writer))
             }
         }
-    }
-
-    fn run_in_new_process(self, dir: &Path, keys: u64) -> Result<()> {
-        let name = name(&self);
-        let mut command = Command::new(env::current_exe()?);
-        command.args(["--run-goal", &name, "--keys", &keys.to_string(), "--dir"]).arg(dir);
-        let status = command.status()?;
-        ensure!(status.success(), "the case {name} ended with {status}");
-        Ok(())
     }
 }
 
@@ -199,19 +187,12 @@ impl Cost {
         Ok(Cost { longest_other_put: Some(longest), ..cost })
     }
 
-    fn print_header() {
-        println!("| | keys | s | ns a key | anonymous MiB | MB written | another writer's longest put, ms |");
-        println!("|---|{}", "---:|".repeat(6));
-    }
-
-    fn print(&self, title: &str, keys: u64) {
+    fn row(&self, title: &str, keys: u64) -> String {
         let seconds = self.usage.time.as_secs_f64();
         let nanos_per_key = self.usage.time.as_nanos() / u128::from(keys);
         let memory = self.usage.anonymous_bytes >> 20;
         let written = self.usage.written_bytes / 1_000_000;
         let other_put = self.longest_other_put.map(|time| time.as_millis().to_string()).unwrap_or_default();
-        println!(
-            "| {title} | {keys} | {seconds:.2} | {nanos_per_key} | {memory} | {written} | {other_put} |"
-        );
+        format!("| {title} | {keys} | {seconds:.2} | {nanos_per_key} | {memory} | {written} | {other_put} |")
     }
 }

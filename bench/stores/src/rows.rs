@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::data::Dataset;
-use crate::directory::Stage;
 
 /// The rows run in this order, so that each finds what an earlier one has left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, Serialize, Deserialize)]
 pub enum Row {
     /// One transaction deletes a range and puts two keys in it, for half as many ranges as --keys. Only Graven and redb
     ReplaceRanges,
@@ -16,8 +17,6 @@ pub enum Row {
     LoadedGet,
     /// Ranges of --range-keys from a random key, after `load`
     Range,
-    /// The same in a write transaction
-    TransactionRange,
     /// Commits of 1,000 new keys, after `load`
     #[value(name = "insert-1000")]
     Insert1000,
@@ -39,22 +38,10 @@ pub enum Row {
     AscendingRange,
     /// Random gets after `ascending-load`, which is the fastest way to a very large store
     AscendingGet,
-    /// The same with 64 keys in each call. A store without such a call uses its gets
-    AscendingGetMany,
-    /// Only prepares the next rows: one update of each key, in random order
-    #[value(hide = true)]
-    Age,
-    /// Ranges of --range-keys after `ascending-load` and one update of each key, in random order
-    AgedRange,
-    /// Random gets in that store
-    AgedGet,
-    /// Commits of 64 random updates after `ascending-load`
-    #[value(name = "ascending-commit-64")]
-    AscendingCommit64,
     /// Two threads commit about 1 MiB of random updates at a time, after `ascending-load`
     #[value(name = "ascending-commit-1mib")]
     AscendingCommit1Mib,
-    /// Opening after the process of `ascending-commit-64` is killed. The rate counts all keys of the store
+    /// Opening after the process of commits of 64 random updates is killed. The rate counts all keys of the store
     OpenAfterKill,
     /// --threads commit --commit-keys random updates at a time, after `ascending-load`. The rate leaves out the first
     /// quarter of the time
@@ -64,132 +51,69 @@ pub enum Row {
     /// Random gets after `updates`
     UpdatedGet,
 
-    /// Random gets. This row and all below have pods' names as keys, loaded in many commits
-    Get,
-    /// Ranges of --range-keys
+    /// Ranges of --range-keys. This row and the next have pods' names as keys, loaded in many commits
     Scan,
-    #[value(name = "scan-100")]
-    Scan100,
-    #[value(name = "scan-10000")]
-    Scan10000,
-    MaintainedGet,
-    #[value(name = "maintained-scan-100")]
-    MaintainedScan100,
-    #[value(name = "maintained-scan-10000")]
-    MaintainedScan10000,
-    /// Commits of one update
-    #[value(name = "commit-1")]
-    Commit1,
     /// Commits of 64 updates
     #[value(name = "commit-64")]
     Commit64,
-    #[value(name = "threads-64")]
-    Threads64,
-    #[value(name = "transactions-32")]
-    Transactions32,
-    #[value(name = "hot-transactions-32")]
-    HotTransactions32,
 }
 
 impl Row {
-    /// Whether the row runs without `--rows`.
-    pub fn is_default(self) -> bool {
-        (Row::Load..=Row::AscendingRange).contains(&self) || matches!(self, Row::Scan | Row::Commit64)
+    /// The stage that the row needs, the one that it leaves, and its title, in which `N` is the length of a range.
+    fn definition(self) -> (Stage, Stage, &'static str) {
+        use Stage::{
+            Compacted, Empty, Grown, Halved, Loaded, Overwritten, Popped, Quartered, Replaced, Updated,
+        };
+        match self {
+            Row::ReplaceRanges => {
+                (Empty, Replaced, "a range deletion for every two puts, in one transaction")
+            }
+            Row::Load => (Empty, Loaded, "a load in random order, in one transaction"),
+            Row::LoadedGet => (Loaded, Loaded, "random gets"),
+            Row::Range => (Loaded, Loaded, "ranges of N, after a load in random order"),
+            Row::Insert1000 => (Loaded, Grown, "commits of 1,000 new keys"),
+            Row::Insert1 => (Loaded, Grown, "commits of one new key"),
+            Row::DeleteRandom => (Loaded, Halved, "deleting half of the keys at random"),
+            Row::DeleteAlternate => (Halved, Quartered, "walking all keys and deleting every other"),
+            Row::Pop => (Quartered, Popped, "taking the first and the last key in turn"),
+            Row::Compact => (Popped, Compacted, "compaction and defragmentation after those"),
+            Row::AscendingLoad => (Empty, Loaded, "a load of ascending keys, in one transaction"),
+            Row::AscendingRange => (Loaded, Loaded, "ranges of N, after a load of ascending keys"),
+            Row::AscendingGet => (Loaded, Loaded, "random gets, after a load of ascending keys"),
+            Row::AscendingCommit1Mib => {
+                (Overwritten, Overwritten, "2 threads, commits of 1 MiB, after a load of ascending keys")
+            }
+            Row::OpenAfterKill => (Overwritten, Overwritten, "opening after a kill"),
+            Row::Updates => (Overwritten, Updated, "steady random updates, after a load of ascending keys"),
+            Row::UpdatedRange => (Updated, Updated, "ranges of N, after steady updates"),
+            Row::UpdatedGet => (Updated, Updated, "random gets, after steady updates"),
+            Row::Scan => (Loaded, Loaded, "ranges of N, after a load in many commits"),
+            Row::Commit64 => (Overwritten, Overwritten, "commits of 64 updates"),
+        }
+    }
+
+    pub fn stage_before(self) -> Stage {
+        self.definition().0
+    }
+
+    pub fn stage_after(self) -> Stage {
+        self.definition().1
     }
 
     pub fn title(self, range_keys: usize) -> String {
-        match self {
-            Row::ReplaceRanges => "a range deletion for every two puts, in one transaction".into(),
-            Row::Load => "a load in random order, in one transaction".into(),
-            Row::LoadedGet => "random gets".into(),
-            Row::Range => format!("ranges of {range_keys}, after a load in random order"),
-            Row::TransactionRange => format!("ranges of {range_keys}, in a write transaction"),
-            Row::Insert1000 => "commits of 1,000 new keys".into(),
-            Row::Insert1 => "commits of one new key".into(),
-            Row::DeleteRandom => "deleting half of the keys at random".into(),
-            Row::DeleteAlternate => "walking all keys and deleting every other".into(),
-            Row::Pop => "taking the first and the last key in turn".into(),
-            Row::Compact => "compaction and defragmentation after those".into(),
-            Row::AscendingLoad => "a load of ascending keys, in one transaction".into(),
-            Row::AscendingRange => format!("ranges of {range_keys}, after a load of ascending keys"),
-            Row::AscendingGet => "random gets, after a load of ascending keys".into(),
-            Row::AscendingGetMany => "random gets, 64 at a time, after a load of ascending keys".into(),
-            Row::Age => "one update of each key, in random order".into(),
-            Row::AgedRange => format!("ranges of {range_keys}, after random updates"),
-            Row::AgedGet => "random gets, after random updates".into(),
-            Row::AscendingCommit64 => "commits of 64 updates, after a load of ascending keys".into(),
-            Row::AscendingCommit1Mib => "2 threads, commits of 1 MiB, after a load of ascending keys".into(),
-            Row::OpenAfterKill => "opening after a kill".into(),
-            Row::Updates => "steady random updates, after a load of ascending keys".into(),
-            Row::UpdatedRange => format!("ranges of {range_keys}, after steady updates"),
-            Row::UpdatedGet => "random gets, after steady updates".into(),
-            Row::Get => "random gets, after a load in many commits".into(),
-            Row::Scan => format!("ranges of {range_keys}, after a load in many commits"),
-            Row::Scan100 => "scans of 100".into(),
-            Row::Scan10000 => "scans of 10,000".into(),
-            Row::MaintainedGet => "random gets, after maintenance".into(),
-            Row::MaintainedScan100 => "scans of 100, after maintenance".into(),
-            Row::MaintainedScan10000 => "scans of 10,000, after maintenance".into(),
-            Row::Commit1 => "commits of one update".into(),
-            Row::Commit64 => "commits of 64 updates".into(),
-            Row::Threads64 => "64 threads, one update each".into(),
-            Row::Transactions32 => "32 threads, read-modify-write of a random key".into(),
-            Row::HotTransactions32 => "32 threads, read-modify-write of one key".into(),
-        }
+        self.definition().2.replace('N', &range_keys.to_string())
+    }
+
+    /// Whether the row runs without `--rows`.
+    pub fn is_default(self) -> bool {
+        (Row::Load..=Row::AscendingRange).contains(&self) || self.dataset() == Dataset::Pods
     }
 
     pub fn dataset(self) -> Dataset {
         match self {
             _ if self < Row::AscendingLoad => Dataset::Random,
-            _ if self < Row::Get => Dataset::Ascending,
+            _ if self < Row::Scan => Dataset::Ascending,
             _ => Dataset::Pods,
-        }
-    }
-
-    /// Whether the row runs once for each value of `--range-keys`.
-    pub fn has_range_keys(self) -> bool {
-        matches!(
-            self,
-            Row::Range
-                | Row::TransactionRange
-                | Row::AscendingRange
-                | Row::AgedRange
-                | Row::UpdatedRange
-                | Row::Scan
-        )
-    }
-
-    pub fn stage_before(self) -> Stage {
-        match self {
-            Row::ReplaceRanges | Row::Load | Row::AscendingLoad => Stage::Empty,
-            Row::LoadedGet | Row::Range | Row::TransactionRange => Stage::Loaded,
-            Row::AscendingRange | Row::AscendingGet | Row::AscendingGetMany | Row::Age => Stage::Loaded,
-            Row::AgedRange | Row::AgedGet => Stage::Aged,
-            Row::Insert1000 | Row::Insert1 | Row::DeleteRandom => Stage::Loaded,
-            Row::DeleteAlternate => Stage::Halved,
-            Row::Pop => Stage::Quartered,
-            Row::Compact => Stage::Popped,
-            Row::Get | Row::Scan | Row::Scan100 | Row::Scan10000 => Stage::Loaded,
-            Row::MaintainedGet | Row::MaintainedScan100 | Row::MaintainedScan10000 => Stage::Maintained,
-            Row::Commit1 | Row::Commit64 | Row::AscendingCommit64 => Stage::Overwritten,
-            Row::AscendingCommit1Mib | Row::OpenAfterKill | Row::Updates => Stage::Overwritten,
-            Row::UpdatedRange | Row::UpdatedGet => Stage::Updated,
-            Row::Threads64 | Row::Transactions32 | Row::HotTransactions32 => Stage::Overwritten,
-        }
-    }
-
-    pub fn stage_after(self) -> Stage {
-        match self {
-            Row::ReplaceRanges => Stage::Replaced,
-            Row::Load | Row::AscendingLoad => Stage::Loaded,
-            Row::Insert1000 | Row::Insert1 => Stage::Grown,
-            Row::DeleteRandom => Stage::Halved,
-            Row::DeleteAlternate => Stage::Quartered,
-            Row::Pop => Stage::Popped,
-            Row::Compact => Stage::Compacted,
-            Row::Age => Stage::Aged,
-            Row::Updates => Stage::Updated,
-            _ => self.stage_before(),
         }
     }
 
@@ -204,19 +128,49 @@ impl Row {
 
     /// Whether the row gets or puts the value of each key that it counts.
     pub fn transfers_values(self) -> bool {
-        !matches!(
-            self,
-            Row::DeleteRandom | Row::DeleteAlternate | Row::Pop | Row::Compact | Row::OpenAfterKill
-        )
+        !(Row::DeleteRandom..=Row::Compact).contains(&self) && self != Row::OpenAfterKill
     }
 
     /// A row of one transaction ignores it.
     pub fn default_duration(self) -> Duration {
         Duration::from_secs(match self {
             Row::Updates => 160,
-            Row::Commit64 | Row::AscendingCommit64 => 60,
+            Row::Commit64 => 60,
             Row::AscendingCommit1Mib | Row::OpenAfterKill => 20,
             _ => 5,
         })
+    }
+}
+
+/// What has happened to a directory. Only loading it again leads back to an earlier stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub enum Stage {
+    Empty,
+    /// With two keys in each range of `Row::ReplaceRanges`.
+    Replaced,
+    Loaded,
+    /// With as many new keys as the store could put in its turn.
+    Grown,
+    Halved,
+    Quartered,
+    Popped,
+    Compacted,
+    /// Loaded, and possibly updated since.
+    Overwritten,
+    /// `Row::Updates` has run to its end. It counts as `Overwritten` too.
+    Updated,
+}
+
+impl Stage {
+    /// How many of the loaded keys the store has.
+    pub fn keys(self, loaded: u64) -> u64 {
+        match self {
+            Stage::Empty => 0,
+            Stage::Replaced => loaded / 2 * 2,
+            Stage::Loaded | Stage::Grown | Stage::Overwritten | Stage::Updated => loaded,
+            Stage::Halved => loaded.div_ceil(2),
+            Stage::Quartered => loaded.div_ceil(4),
+            Stage::Popped | Stage::Compacted => loaded.div_ceil(4) - loaded / 10,
+        }
     }
 }

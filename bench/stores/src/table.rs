@@ -4,115 +4,109 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
 
-use crate::data::Data;
-use crate::report::{Figure, Figures};
+use crate::Args;
 use crate::rows::Row;
 use crate::stores::Kind;
 
 /// A turn with more steal time is repeated.
 pub const MAX_STEAL_PERCENT: f64 = 5.0;
 
-/// One line of each table.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Line {
-    pub row: Row,
-    pub range_keys: usize,
-    pub data: Data,
-    pub keys: u64,
+/// Each figure has a table, in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
+pub enum Figure {
+    Rate,
+    /// Only for `Row::Updates`.
+    WorstShare,
+    /// Only for large values.
+    Throughput,
+    Time,
+    FlushTime,
+    DeferredTime,
+    /// Of the deletions before a compaction.
+    EarlierDeferredTime,
+    Cpu,
+    Written,
+    WrittenPerByte,
+    Read,
+    ReadPerByte,
+    ReadPerLookup,
+    Anonymous,
+    Resident,
+    LongestCommit,
+    SizeBefore,
+    SizePeak,
+    SizeAfter,
+    Steal,
 }
 
-impl Line {
-    pub fn title(&self) -> String {
-        self.row.title(self.range_keys)
-    }
-
-    pub fn size(&self) -> String {
-        let values = if self.data.is_compressible { " of JSON" } else { "" };
-        format!("{} of {} + {} B{values}", count(self.keys), self.data.key_bytes, self.data.value_bytes)
+impl Figure {
+    pub fn unit(self) -> &'static str {
+        match self {
+            Figure::Rate => "thousand keys a second",
+            Figure::WorstShare => "of the steady rate in the worst 10 s",
+            Figure::Throughput => "MiB of values a second",
+            Figure::Time => "seconds",
+            Figure::FlushTime => "seconds to flush or close",
+            Figure::DeferredTime => "seconds of deferred work",
+            Figure::EarlierDeferredTime => "seconds deferred by the deletions",
+            Figure::Cpu => "us of CPU a key",
+            Figure::Written => "bytes written a key",
+            Figure::WrittenPerByte => "bytes written a byte of a value",
+            Figure::Read => "bytes read a key",
+            Figure::ReadPerByte => "bytes read a byte of a value",
+            Figure::ReadPerLookup => "KB read a get or range",
+            Figure::Anonymous => "MiB anonymous at the peak",
+            Figure::Resident => "MiB with mapped files",
+            Figure::LongestCommit => "ms for the longest commit",
+            Figure::SizeBefore => "MiB on disk before",
+            Figure::SizePeak => "MiB on disk at the peak",
+            Figure::SizeAfter => "MiB on disk after",
+            Figure::Steal => "% steal time",
+        }
     }
 }
+
+pub type Figures = BTreeMap<Figure, f64>;
 
 #[derive(Default)]
 pub struct Table {
     /// The figures of each round.
-    results: BTreeMap<Line, BTreeMap<Kind, Vec<Figures>>>,
-    /// The columns that lack a result in at least one round.
-    failures: BTreeMap<Line, BTreeSet<Kind>>,
+    pub results: BTreeMap<(Row, Kind), Vec<Figures>>,
+    /// The cells that lack a result in at least one round, by their row and column.
+    pub failures: BTreeSet<(Row, Kind)>,
 }
 
 impl Table {
-    pub fn add(&mut self, line: Line, kind: Kind, figures: Figures) {
-        self.results.entry(line).or_default().entry(kind).or_default().push(figures);
-    }
-
-    pub fn add_failure(&mut self, line: Line, kind: Kind) {
-        self.failures.entry(line).or_default().insert(kind.column());
-    }
-
     /// Prints the medians: the rates, and then a table for each cost.
-    pub fn print(&self) {
-        for &figure in Figure::value_variants() {
-            self.print_figure(figure);
-        }
+    pub fn print(&self, args: &Args) {
+        let cells = self.results.keys().chain(&self.failures);
+        let columns = BTreeSet::from_iter(cells.map(|(_, kind)| kind.column()));
+        Figure::value_variants().iter().for_each(|figure| self.print_figure(args, &columns, *figure));
     }
 
-    /// The lines that have at least one result.
-    pub fn lines(&self) -> impl Iterator<Item = &Line> {
-        self.results.keys()
-    }
-
-    /// One for each column.
-    pub fn kinds(&self) -> BTreeSet<Kind> {
-        let failed = self.failures.values().flatten();
-        self.results.values().flat_map(BTreeMap::keys).chain(failed).map(|kind| kind.column()).collect()
-    }
-
-    pub fn median(&self, line: &Line, column: Kind, figure: Figure) -> Option<f64> {
-        self.median_of(line, self.fastest(line, column)?, figure)
-    }
-
-    fn print_figure(&self, figure: Figure) {
-        let kinds = self.kinds();
-        let has_figure = |line: &&Line| kinds.iter().any(|&kind| self.median(line, kind, figure).is_some());
-        let mut lines: BTreeSet<&Line> = self.lines().filter(has_figure).collect();
-        if figure == Figure::Rate {
-            lines.extend(self.failures.keys());
-        }
-        if lines.is_empty() {
+    fn print_figure(&self, args: &Args, columns: &BTreeSet<Kind>, figure: Figure) {
+        let has_figure = |(row, kind): &&(Row, Kind)| self.best(*row, kind.column(), figure).is_some();
+        let failed = self.failures.iter().filter(|_| figure == Figure::Rate);
+        let rows =
+            BTreeSet::from_iter(self.results.keys().filter(has_figure).chain(failed).map(|(row, _)| *row));
+        if rows.is_empty() {
             return;
         }
-        let has_ratios = figure == Figure::Rate && kinds.iter().any(|kind| !kind.is_graven());
-        let compared: Vec<_> = kinds.iter().copied().filter(|kind| has_ratios && kind.is_graven()).collect();
-        let mut columns: Vec<_> = kinds.iter().map(|kind| kind.name().to_owned()).collect();
-        columns.extend(compared.iter().map(|kind| format!("{} / best other", kind.name())));
-        println!("| {} | keys | {} |", figure.unit(), columns.join(" | "));
-        println!("|---|---|{}", "---:|".repeat(columns.len()));
+        let (gravens, others): (Vec<Kind>, Vec<Kind>) = columns.iter().partition(|kind| kind.is_graven());
+        let compared = if figure == Figure::Rate && !others.is_empty() { &gravens[..] } else { &[] };
+        let mut titles = Vec::from_iter(columns.iter().map(|kind| kind.name().to_owned()));
+        titles.extend(compared.iter().map(|kind| format!("{} / best other", kind.name())));
+        println!("| {} | keys | {} |", figure.unit(), titles.join(" | "));
+        println!("|---|---|{}", "---:|".repeat(titles.len()));
         let mut has_mark = false;
-        for line in lines {
-            let mut cells = Vec::new();
-            for &kind in &kinds {
-                if self.failures.get(line).is_some_and(|failed| failed.contains(&kind)) {
-                    cells.push("failed".to_owned());
-                    continue;
-                }
-                let fastest = self.fastest(line, kind).unwrap_or(kind);
-                let mut cell = self.median_of(line, fastest, figure).map(rounded).unwrap_or_default();
-                if let Some(tuning) = fastest.tuning().filter(|_| !cell.is_empty()) {
-                    cell += &format!(" ({})", tuning.name());
-                }
-                let is_disturbed =
-                    self.values(line, fastest, Figure::Steal).any(|steal| steal > MAX_STEAL_PERCENT);
-                if figure == Figure::Rate && is_disturbed {
-                    cell += " (!)";
-                    has_mark = true;
-                }
-                cells.push(cell);
-            }
-            for &kind in &compared {
-                cells.push(self.ratio(line, kind).map(|ratio| format!("{ratio:.2}")).unwrap_or_default());
-            }
-            println!("| {} | {} | {} |", line.title(), line.size(), cells.join(" | "));
+        for row in rows {
+            let mut cells = Vec::from_iter(columns.iter().map(|column| self.cell(row, *column, figure)));
+            has_mark |= cells.iter().any(|cell| cell.ends_with("(!)"));
+            let ratios = compared.iter().map(|graven| self.ratio(row, *graven, &others));
+            cells.extend(ratios.map(|ratio| ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default()));
+            println!("| {} | {} | {} |", row.title(args.range_keys), size(args, row), cells.join(" | "));
         }
         if has_mark {
             println!(
@@ -122,51 +116,63 @@ impl Table {
         println!();
     }
 
+    fn cell(&self, row: Row, column: Kind, figure: Figure) -> String {
+        if self.failures.contains(&(row, column)) {
+            return "failed".to_owned();
+        }
+        let Some((kind, value)) = self.best(row, column, figure) else { return String::new() };
+        let tuning = match kind {
+            Kind::Fjall | Kind::Rocksdb => " (tuned)",
+            Kind::FjallDefault | Kind::RocksdbDefault => " (default)",
+            _ => "",
+        };
+        let is_disturbed =
+            self.results[&(row, kind)].iter().any(|round| round[&Figure::Steal] > MAX_STEAL_PERCENT);
+        let mark = if figure == Figure::Rate && is_disturbed { " (!)" } else { "" };
+        format!("{}{tuning}{mark}", rounded(value))
+    }
+
     /// A line with a failure has no ratio, because the store that failed may be the best.
-    fn ratio(&self, line: &Line, graven: Kind) -> Option<f64> {
-        if self.failures.contains_key(line) {
+    fn ratio(&self, row: Row, graven: Kind, others: &[Kind]) -> Option<f64> {
+        if self.failures.iter().any(|(failed, _)| *failed == row) {
             return None;
         }
-        let others = self.kinds().into_iter().filter(|kind| !kind.is_graven());
-        let best = others.filter_map(|kind| self.median(line, kind, Figure::Rate)).reduce(f64::max)?;
-        Some(self.median(line, graven, Figure::Rate)? / best)
+        let rate = |column: &Kind| Some(self.best(row, *column, Figure::Rate)?.1);
+        Some(rate(&graven)? / others.iter().filter_map(rate).reduce(f64::max)?)
     }
 
-    /// The setting of a column's store that has the highest rate.
-    fn fastest(&self, line: &Line, column: Kind) -> Option<Kind> {
-        let kinds = self.results.get(line)?.keys().filter(|kind| kind.column() == column);
-        let rates = kinds.filter_map(|&kind| Some((kind, self.median_of(line, kind, Figure::Rate)?)));
-        rates.max_by(|a, b| a.1.total_cmp(&b.1)).map(|(kind, _)| kind)
-    }
-
-    fn median_of(&self, line: &Line, kind: Kind, figure: Figure) -> Option<f64> {
-        let values: Vec<_> = self.values(line, kind, figure).collect();
-        (!values.is_empty()).then(|| median(&values))
-    }
-
-    fn values(&self, line: &Line, kind: Kind, figure: Figure) -> impl Iterator<Item = f64> {
-        let rounds = self.results.get(line).and_then(|stores| stores.get(&kind)).into_iter().flatten();
-        rounds.filter_map(move |figures| figures.get(&figure).copied())
+    /// The setting of a column's store that has the highest rate, and the median of its `figure`.
+    fn best(&self, row: Row, column: Kind, figure: Figure) -> Option<(Kind, f64)> {
+        let median = |kind, figure| {
+            median(self.results.get(&(row, kind))?.iter().filter_map(|round| round.get(&figure).copied()))
+        };
+        let kinds = Kind::value_variants().iter().filter(|kind| kind.column() == column);
+        let rates = kinds.filter_map(|&kind| Some((kind, median(kind, Figure::Rate)?)));
+        let (fastest, _) = rates.max_by(|a, b| a.1.total_cmp(&b.1))?;
+        Some((fastest, median(fastest, figure)?))
     }
 }
 
-pub fn median(values: &[f64]) -> f64 {
-    let mut sorted = values.to_vec();
+/// The number and the size of a row's pairs: `5M of 24 + 150 B`.
+pub fn size(args: &Args, row: Row) -> String {
+    let data = args.data(row.dataset());
+    let keys = match args.keys(row.dataset()) {
+        keys if keys.is_multiple_of(1_000_000) => format!("{}M", keys / 1_000_000),
+        keys if keys.is_multiple_of(1000) => format!("{}k", keys / 1000),
+        keys => keys.to_string(),
+    };
+    let values = if data.is_compressible { " of JSON" } else { "" };
+    format!("{keys} of {} + {} B{values}", data.key_bytes, data.value_bytes)
+}
+
+pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
+    let mut sorted = Vec::from_iter(values);
     sorted.sort_by(f64::total_cmp);
-    sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])
+    Some(sorted.get(sorted.len() / 2)?.midpoint(sorted[(sorted.len() - 1) / 2]))
 }
 
 /// With about three significant digits.
 pub fn rounded(value: f64) -> String {
     let decimals = [1.0, 10.0, 100.0].iter().filter(|&&limit| value < limit).count();
     format!("{value:.decimals$}")
-}
-
-/// `5M`, `100k` or `1234`.
-pub fn count(number: u64) -> String {
-    match number {
-        _ if number.is_multiple_of(1_000_000) => format!("{}M", number / 1_000_000),
-        _ if number.is_multiple_of(1000) => format!("{}k", number / 1000),
-        _ => number.to_string(),
-    }
 }

@@ -1,14 +1,15 @@
 //! Measures what this process uses during one operation, and the machine's steal time.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
+use base::host::{self, CpuTicks, Io, Status};
+use rustix::fs::{major, minor};
 use rustix::time::{ClockId, clock_gettime};
-
-use crate::files::device_bytes;
 
 /// The pause between two samples of the memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
@@ -30,21 +31,24 @@ impl Usage {
     pub fn of<T>(operation: impl FnOnce() -> Result<T>) -> Result<(T, Usage)> {
         let (mut anonymous_kib, mut resident_kib) = (0, 0);
         let sample = || {
-            let status = read("/proc/self/status")?;
-            anonymous_kib = anonymous_kib.max(number_after("RssAnon:", &status)?);
-            resident_kib = resident_kib.max(number_after("VmRSS:", &status)?);
+            let status =
+                host::read::<Status>("/proc/self/status").context("cannot read /proc/self/status")?;
+            anonymous_kib = anonymous_kib.max(status.rssanon.context("/proc has no RssAnon")?);
+            resident_kib = resident_kib.max(status.vmrss.context("/proc has no VmRSS")?);
             Ok(())
         };
-        let ((read_before, written_before), cpu_before) = (process_bytes()?, cpu_time()?);
+        let counters = || host::read::<Io>("/proc/self/io").context("cannot read /proc/self/io");
+        let cpu_time = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
+        let (before, cpu_before) = (counters()?, cpu_time()?);
         let (value, time) = repeat_during(SAMPLE_INTERVAL, sample, || timed(operation))?;
-        let (read, written) = process_bytes()?;
+        let after = counters()?;
         let usage = Usage {
             time,
             cpu_time: cpu_time()? - cpu_before,
             anonymous_bytes: anonymous_kib << 10,
             resident_bytes: resident_kib << 10,
-            written_bytes: written - written_before,
-            read_bytes: read - read_before,
+            written_bytes: after.write_bytes - before.write_bytes,
+            read_bytes: after.read_bytes - before.read_bytes,
         };
         Ok((value, usage))
     }
@@ -70,13 +74,10 @@ pub fn timed<T>(operation: impl FnOnce() -> Result<T>) -> Result<(T, Duration)> 
 
 /// Also returns the percentage of all cores' time that the hypervisor has given to other machines meanwhile.
 pub fn with_steal_percent<T>(operation: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
-    let (stolen_before, all_before) = stolen_and_all_ticks()?;
-    let value = operation()?;
-    let (stolen, all) = stolen_and_all_ticks()?;
-    Ok((
-        value,
-        100.0 * stolen.saturating_sub(stolen_before) as f64 / all.saturating_sub(all_before).max(1) as f64,
-    ))
+    let ticks = || CpuTicks::read(Path::new("/")).context("cannot read /proc/stat");
+    let (before, value) = (ticks()?, operation()?);
+    let passed = ticks()?.since(before);
+    Ok((value, 100.0 * passed.share_of(passed.steal)))
 }
 
 /// Another thread calls `step` at least once, and until `operation` has returned.
@@ -103,30 +104,19 @@ pub fn repeat_during<T>(
     })
 }
 
-fn stolen_and_all_ticks() -> Result<(u64, u64)> {
-    // The columns are user, nice, system, idle, iowait, irq, softirq and steal.
-    let text = read("/proc/stat")?;
-    let ticks = text.split_whitespace().skip(1).take(8).map(str::parse).collect::<Result<Vec<u64>, _>>()?;
-    ensure!(ticks.len() == 8, "/proc/stat has no steal time");
-    Ok((ticks[7], ticks.iter().sum()))
+/// The bytes that all processes have read from the block device of `path`, and written to it, if it has one.
+pub fn device_bytes(path: &Path) -> Option<(u64, u64)> {
+    let device = fs::metadata(path).ok()?.dev();
+    let counters =
+        fs::read_to_string(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device))).ok()?;
+    let sectors = |column| counters.split_whitespace().nth(column)?.parse::<u64>().ok();
+    Some((sectors(2)? * 512, sectors(6)? * 512))
 }
 
-fn cpu_time() -> Result<Duration> {
-    Ok(clock_gettime(ClockId::ProcessCPUTime).try_into()?)
-}
-
-/// The bytes that this process has read from block devices, and written to them.
-fn process_bytes() -> Result<(u64, u64)> {
-    let counters = read("/proc/self/io")?;
-    Ok((number_after("read_bytes:", &counters)?, number_after("write_bytes:", &counters)?))
-}
-
-fn read(path: &str) -> Result<String> {
-    fs::read_to_string(path).with_context(|| format!("cannot read {path}"))
-}
-
-/// The number after `name` at the start of a line.
-fn number_after(name: &str, text: &str) -> Result<u64> {
-    let number = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
-    Ok(number.with_context(|| format!("/proc has no {name}"))?.parse()?)
+/// Runs `work` on this many threads, each with its number, and returns their results.
+pub fn on_threads<T: Send>(threads: u64, work: impl Fn(u64) -> Result<T> + Copy + Send) -> Result<Vec<T>> {
+    thread::scope(|scope| {
+        let running = Vec::from_iter((0..threads).map(|thread| scope.spawn(move || work(thread))));
+        running.into_iter().map(|thread| thread.join().expect("a panic aborts")).collect()
+    })
 }

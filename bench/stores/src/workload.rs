@@ -5,35 +5,31 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
+use crate::Args;
 use crate::data::{self, Checksum, Data};
-use crate::rows::Row;
+use crate::rows::{Row, Stage};
 use crate::stores::Store;
-use crate::timeline::{Sample, Steady, Timeline};
-use crate::usage::{repeat_during, timed};
+use crate::usage::{on_threads, repeat_during, timed};
 
 /// About as many keys are read in one read transaction.
 const KEYS_PER_READ: usize = 10_000;
 const GETS_PER_READ: usize = 1000;
 const LARGE_COMMIT_BYTES: usize = 1 << 20;
-/// A store that defers no work writes most of its pages again in each commit of random updates, so it ages in few.
-const AGING_COMMIT_BYTES: usize = 256 << 20;
 const RATE_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// The length of the periods whose rates are compared.
+const WINDOW: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy)]
-pub struct Workload {
+pub struct Workload<'a> {
+    pub args: &'a Args,
+    pub row: Row,
     pub data: Data,
     /// How many keys were loaded.
     pub keys: u64,
-    pub range_keys: usize,
-    /// These three are only for `Row::Updates`.
-    pub commit_keys: u64,
-    pub threads: u64,
-    pub prints_progress: bool,
     pub seed: u64,
     pub duration: Duration,
-    pub defers_work: bool,
-    /// If the store defers work, a row of large commits also runs until it has written this many keys.
-    pub steady_keys: u64,
+    /// A row of large commits also runs until it has written this many keys.
+    pub min_keys: u64,
 }
 
 #[derive(Default)]
@@ -45,78 +41,49 @@ pub struct Outcome {
     pub time: Duration,
     /// From the beginning of a transaction until it is durable.
     pub longest_commit: Option<Duration>,
-    /// Only of `Row::Updates`.
-    pub steady: Option<Steady>,
+    /// Only of `Row::Updates`, in keys a second: without the first quarter of the time, and in the worst ten seconds
+    /// of the rest, if it is that long.
+    pub steady_rate: Option<f64>,
+    pub worst_rate: Option<f64>,
     /// The checksum of each group of reads. The same seed gives the same groups in every store.
     pub checksums: Vec<Checksum>,
 }
 
-/// Where the keys of a commit come from.
-#[derive(Clone, Copy)]
-enum Keys {
-    /// Random keys of the store get the values that they have, so that all stores keep the same contents.
-    Existing,
-    /// The numbers after those of the load.
-    New,
-}
-
-impl Workload {
-    pub fn run(self, row: Row, store: &mut dyn Store) -> Result<Outcome> {
-        let count = |row: Row| row.stage_before().keys(self.keys) - row.stage_after().keys(self.keys);
+impl Workload<'_> {
+    pub fn run(self, store: &mut dyn Store) -> Result<Outcome> {
+        let Workload { row, data, keys, .. } = self;
+        let (before, after) = (row.stage_before().keys(keys), row.stage_after().keys(keys));
+        let changed = before.abs_diff(after);
         let commit = |pairs: &[(&[u8], &[u8])]| store.commit(pairs);
-        let update = |pairs: &[(&[u8], &[u8])]| store.update(pairs[0].0);
-        let scan = |length| self.ranges(length, |starts| store.scan(starts, length));
-        let all = self.data.pairs(0..self.keys);
+        let length = self.args.range_keys;
+        let ranges = (KEYS_PER_READ / length).clamp(1, GETS_PER_READ);
         match row {
             Row::ReplaceRanges => {
-                let ranges = self.data.pairs(0..self.keys / 2);
-                transaction(row.stage_after().keys(self.keys), || {
-                    store.replace_ranges(&ranges).map(|()| None)
-                })
+                transaction(changed, || store.replace_ranges(&data.pairs(0..keys / 2)).map(|()| None))
             }
-            Row::Load => transaction(self.keys, || store.put_all(&all).map(|()| None)),
-            Row::AscendingLoad => transaction(self.keys, || store.append_all(&all).map(|()| None)),
+            Row::Load => transaction(keys, || store.put_all(&data.pairs(0..keys)).map(|()| None)),
+            Row::AscendingLoad => transaction(keys, || store.append_all(&data.pairs(0..keys)).map(|()| None)),
             Row::DeleteRandom => {
-                let half = self.data.pairs(0..count(row));
-                transaction(count(row), || store.delete_all(&half).map(|()| None))
+                transaction(changed, || store.delete_all(&data.pairs(0..changed)).map(|()| None))
             }
-            Row::DeleteAlternate => transaction(count(row), || store.delete_alternate().map(Some)),
-            Row::Pop => transaction(count(row), || store.pop(count(row)).map(Some)),
+            Row::DeleteAlternate => transaction(changed, || store.delete_alternate().map(Some)),
+            Row::Pop => transaction(changed, || store.pop(changed).map(Some)),
             Row::Compact => {
-                let ((), time) = timed(|| store.maintain())?;
-                Ok(Outcome { keys: row.stage_after().keys(self.keys), time, ..Outcome::default() })
+                Ok(Outcome { keys: after, time: timed(|| store.maintain())?.1, ..Outcome::default() })
             }
 
-            Row::LoadedGet
-            | Row::AscendingGet
-            | Row::AgedGet
-            | Row::UpdatedGet
-            | Row::Get
-            | Row::MaintainedGet => self.gets(store),
-            Row::AscendingGetMany => self.read(GETS_PER_READ, |keys| store.get_many(keys)),
-            Row::Range | Row::AscendingRange | Row::AgedRange | Row::UpdatedRange | Row::Scan => {
-                scan(self.range_keys)
-            }
-            Row::Scan100 | Row::MaintainedScan100 => scan(100),
-            Row::Scan10000 | Row::MaintainedScan10000 => scan(10_000),
-            Row::TransactionRange => {
-                self.ranges(self.range_keys, |starts| store.scan_in_transaction(starts, self.range_keys))
+            Row::LoadedGet | Row::AscendingGet | Row::UpdatedGet => self.gets(store),
+            Row::Range | Row::AscendingRange | Row::UpdatedRange | Row::Scan => {
+                self.read(ranges, |starts| store.scan(starts, length))
             }
 
-            Row::Insert1000 => self.write(1, 1000, Keys::New, commit),
-            Row::Insert1 => self.write(1, 1, Keys::New, commit),
-            Row::Commit1 => self.write(1, 1, Keys::Existing, commit),
-            Row::Commit64 | Row::AscendingCommit64 | Row::OpenAfterKill => {
-                self.write(1, 64, Keys::Existing, commit)
-            }
+            Row::Insert1000 => self.write(1, 1000, commit),
+            Row::Insert1 => self.write(1, 1, commit),
+            Row::Commit64 | Row::OpenAfterKill => self.write(1, 64, commit),
             Row::AscendingCommit1Mib => {
-                self.write(2, self.pairs_in(LARGE_COMMIT_BYTES) as u64, Keys::Existing, commit)
+                self.write(2, LARGE_COMMIT_BYTES.div_ceil(data.pair_bytes()) as u64, commit)
             }
-            Row::Age => self.age(store),
-            Row::Updates => self.updates(store),
-            Row::Threads64 => self.write(64, 1, Keys::Existing, commit),
-            Row::Transactions32 => self.write(32, 1, Keys::Existing, update),
-            Row::HotTransactions32 => Workload { keys: 1, ..self }.write(32, 1, Keys::Existing, update),
+            Row::Updates => Workload { min_keys: 0, ..self }.updates(store),
         }
     }
 
@@ -124,46 +91,34 @@ impl Workload {
         self.read(GETS_PER_READ, |keys| store.get(keys))
     }
 
-    fn age(self, store: &dyn Store) -> Result<Outcome> {
-        let puts = self.pairs_in(if self.defers_work { LARGE_COMMIT_BYTES } else { AGING_COMMIT_BYTES });
-        let mut numbers = data::shuffled_numbers(self.keys);
-        let start = Instant::now();
-        for _ in 0..self.keys.div_ceil(puts as u64) {
-            let pairs: Vec<_> = numbers.by_ref().take(puts).map(|number| self.data.pair(number)).collect();
-            store.commit(&data::slices(&pairs))?;
-        }
-        Ok(Outcome { keys: self.keys, time: start.elapsed(), ..Outcome::default() })
-    }
-
     fn updates(self, store: &dyn Store) -> Result<Outcome> {
         let (start, durable_keys) = (Instant::now(), AtomicU64::new(0));
-        let sample = || Sample { time: start.elapsed(), keys: durable_keys.load(Ordering::Relaxed) };
-        let mut timeline = Timeline::new();
+        let mut samples = vec![(Duration::ZERO, 0)];
         let mut record = || {
-            timeline.add(sample());
-            if let Some(rate) = timeline.finish_period().filter(|_| self.prints_progress) {
-                eprintln!("{:4} s: {:.1} thousand keys a second", start.elapsed().as_secs(), rate / 1000.0);
-            }
+            samples.push((start.elapsed(), durable_keys.load(Ordering::Relaxed)));
             Ok(())
         };
         let commit = |pairs: &[(&[u8], &[u8])]| {
             store.commit(pairs)?;
-            durable_keys.fetch_add(self.commit_keys, Ordering::Relaxed);
+            durable_keys.fetch_add(self.args.commit_keys, Ordering::Relaxed);
             Ok(())
         };
-        let outcome = repeat_during(RATE_SAMPLE_INTERVAL, &mut record, || {
-            Workload { steady_keys: 0, ..self }.write(self.threads, self.commit_keys, Keys::Existing, commit)
-        })?;
+        let write = || self.write(self.args.threads, self.args.commit_keys, commit);
+        let outcome = repeat_during(RATE_SAMPLE_INTERVAL, &mut record, write)?;
         record()?;
-        Ok(Outcome { steady: Some(timeline.steady()), ..outcome })
-    }
 
-    fn pairs_in(self, bytes: usize) -> usize {
-        bytes.div_ceil(self.data.pair_bytes())
-    }
-
-    fn ranges(self, length: usize, read: impl Fn(&[Vec<u8>]) -> Result<Checksum>) -> Result<Outcome> {
-        self.read((KEYS_PER_READ / length).clamp(1, GETS_PER_READ), read)
+        // In the first quarter of the time, a store's buffers and its memory are still filling.
+        let last = *samples.last().expect("it has the start");
+        let steady = &samples[samples.partition_point(|(time, _)| *time <= last.0 / 4) - 1..];
+        let windows = steady.iter().filter_map(|&start| {
+            let end = steady.partition_point(|(time, _)| *time < start.0 + WINDOW);
+            Some(rate(start, *steady.get(end)?))
+        });
+        Ok(Outcome {
+            steady_rate: Some(rate(steady[0], last)),
+            worst_rate: windows.reduce(f64::min),
+            ..outcome
+        })
     }
 
     /// Calls `read` with groups of `group` random keys. Only these calls are timed.
@@ -186,11 +141,10 @@ impl Workload {
         self,
         threads: u64,
         puts: u64,
-        keys: Keys,
         write: impl Fn(&[(&[u8], &[u8])]) -> Result<()> + Sync,
     ) -> Result<Outcome> {
         // Commits of one key would take many minutes to get that far.
-        let min_keys = if puts > 1 && self.defers_work { self.steady_keys } else { 0 };
+        let min_keys = if puts > 1 { self.min_keys } else { 0 };
         let (start, written) = (Instant::now(), AtomicU64::new(0));
         let writer = |thread: u64| -> Result<Duration> {
             let mut random = data::random_numbers(self.seed * threads + thread, self.keys);
@@ -198,9 +152,10 @@ impl Workload {
             loop {
                 let first = self.keys + written.fetch_add(puts, Ordering::Relaxed);
                 let pair = |number| self.data.pair(number);
-                let pairs: Vec<_> = match keys {
-                    Keys::Existing => random.by_ref().take(puts as usize).map(pair).collect(),
-                    Keys::New => (first..first + puts).map(pair).collect(),
+                let pairs: Vec<_> = match self.row.stage_after() {
+                    Stage::Grown => (first..first + puts).map(pair).collect(),
+                    // Keys get the values that they have, so that all stores keep the same contents.
+                    _ => random.by_ref().take(puts as usize).map(pair).collect(),
                 };
                 let ((), time) = timed(|| write(&data::slices(&pairs)))?;
                 longest = longest.max(time);
@@ -209,32 +164,20 @@ impl Workload {
                 }
             }
         };
-        let longest = std::thread::scope(|scope| {
-            let writers: Vec<_> = (0..threads).map(|thread| scope.spawn(move || writer(thread))).collect();
-            writers
-                .into_iter()
-                .map(|writer| writer.join().expect("a panic aborts"))
-                .collect::<Result<Vec<_>>>()
-        })?;
-        let longest_commit = longest.into_iter().max();
-        Ok(Outcome {
-            keys: written.into_inner(),
-            time: start.elapsed(),
-            longest_commit,
-            ..Outcome::default()
-        })
+        let longest_commit = on_threads(threads, writer)?.into_iter().max();
+        let (keys, time) = (written.into_inner(), start.elapsed());
+        Ok(Outcome { keys, time, longest_commit, ..Outcome::default() })
     }
+}
+
+/// The keys a second between two samples of the time and of the keys that were durable by then.
+fn rate((start, before): (Duration, u64), (end, after): (Duration, u64)) -> f64 {
+    (after - before) as f64 / (end - start).as_secs_f64()
 }
 
 /// Times one transaction that changes `keys` keys, and that returns the checksum of its reads if it has any.
 fn transaction(keys: u64, run: impl FnOnce() -> Result<Option<Checksum>>) -> Result<Outcome> {
     let (checksum, time) = timed(run)?;
-    Ok(Outcome {
-        keys,
-        lookups: 0,
-        time,
-        longest_commit: Some(time),
-        steady: None,
-        checksums: checksum.into_iter().collect(),
-    })
+    let checksums = Vec::from_iter(checksum);
+    Ok(Outcome { keys, time, longest_commit: Some(time), checksums, ..Outcome::default() })
 }

@@ -1,19 +1,17 @@
 //! `--ycsb`: the workloads of `graven-bench ycsb` on each store, with that program's runner.
 
-use std::env;
 use std::fmt::Display;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use bench::Found;
 use bench::measure::units::rounded;
 use bench::measure::{Error, Table};
 
-use crate::arguments::{Args, Child, name};
-use crate::cgroup::Cgroup;
+use crate::Args;
+use crate::child::{Cgroup, Child};
 use crate::data::Dataset;
-use crate::files;
+use crate::directory::evict;
 use crate::stores::{Kind, Settings, print_versions};
 
 /// The order of YCSB's manual: those that insert come last.
@@ -22,23 +20,10 @@ const KINDS: [Kind; 3] = [Kind::Graven, Kind::Rocksdb, Kind::Lmdb];
 const MILLISECONDS: u64 = 60_000;
 
 pub fn run(args: &Args) -> Result<()> {
-    if let Some(Child::Ycsb { kind }) = args.child {
-        return measure(args, kind);
-    }
-    ensure!(args.keys.len() == 1, "--ycsb takes one number of --keys");
     let kinds = Vec::from_iter(KINDS.into_iter().filter(|kind| args.stores().contains(kind)));
     print_versions(&kinds)?;
-    let _cgroup = args.memory_bytes().map(Cgroup::create).transpose()?;
-    let column = |kind: &Kind| {
-        let mut command = Command::new(env::current_exe()?);
-        let output = command
-            .args(env::args_os().skip(1))
-            .args(["ycsb", &name(kind)])
-            .stderr(Stdio::inherit())
-            .output()?;
-        ensure!(output.status.success(), "{} ended with {}", kind.name(), output.status);
-        Ok(Vec::from_iter(String::from_utf8(output.stdout)?.lines().map(str::to_owned)))
-    };
+    let _cgroup = Cgroup::create(args.memory_bytes())?;
+    let column = |kind: &Kind| Child::Ycsb(*kind).run::<Vec<String>>().context(kind.name());
     let columns = kinds.iter().map(column).collect::<Result<Vec<_>>>()?;
     let mut table = Table::labeled(1, ["workload"].into_iter().chain(kinds.iter().map(|kind| kind.name())));
     for (row, workload) in WORKLOADS.iter().enumerate() {
@@ -50,8 +35,8 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Prints one line for each workload.
-fn measure(args: &Args, kind: Kind) -> Result<()> {
+/// Returns the cell of each workload.
+pub fn measure(args: &Args, kind: Kind) -> Result<Vec<String>> {
     let settings = Settings { has_large_values: false, ..args.settings(Dataset::Pods) };
     let mut is_loaded = false;
     let mut open = |dir: &Path| {
@@ -60,24 +45,25 @@ fn measure(args: &Args, kind: Kind) -> Result<()> {
             Cgroup::join()?;
         }
         if args.memory_bytes().is_some() && is_loaded {
-            files::evict(dir)?;
+            evict(dir)?;
         }
         is_loaded = true;
         kind.open_for_jobs(dir, settings)
     };
     let flags = [
         format!("--engine={}", args.dir.display()),
-        format!("--key-space={}", args.keys[0]),
+        format!("--key-space={}", args.keys(Dataset::Pods)),
         format!("--clients={}", args.threads),
         format!("--duration={}ms", args.milliseconds.unwrap_or(MILLISECONDS)),
     ];
     let flags = flags.each_ref().map(String::as_str);
-    for steady in bench::ycsb_rates(&WORKLOADS, &flags, &mut |dir| open(dir).map_err(failed))? {
+    let rates = bench::ycsb_rates(&WORKLOADS, &flags, &mut |dir| open(dir).map_err(failed))?;
+    let cells = rates.into_iter().map(|steady| {
         let steady = steady.context("a workload needs at least 7 s")?;
         let worst = steady.worst_per_second.map_or(String::new(), |rate| format!(" ({})", rounded(rate)));
-        println!("{}{worst}", rounded(steady.per_second));
-    }
-    Ok(())
+        Ok(format!("{}{worst}", rounded(steady.per_second)))
+    });
+    cells.collect()
 }
 
 pub fn found<'a>(key: &'a [u8], value: &'a [u8]) -> Found<'a> {

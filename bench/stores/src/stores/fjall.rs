@@ -13,31 +13,30 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use fjall::config::CompressionPolicy;
 use fjall::{
-    CompressionType, Iter, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, OptimisticTxDatabase,
-    OwnedWriteBatch, PersistMode, Readable,
+    CompressionType, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, OwnedWriteBatch,
+    PersistMode,
 };
 
-use super::{Settings, Store, Tuning};
+use super::{Kind, Settings, Store};
 use crate::data::{Checksum, Pairs};
 
 const DEFAULT_JOURNAL_BYTES: u64 = 512 << 20;
 
 pub struct Fjall {
     keyspace: Keyspace,
-    /// Only `update` and `scan_in_transaction` use its transactions.
-    database: OptimisticTxDatabase,
+    database: Database,
     settings: Settings,
 }
 
 impl Fjall {
-    pub fn open(dir: &Path, settings: Settings, tuning: Tuning) -> Result<Fjall> {
-        let mut builder = OptimisticTxDatabase::builder(dir).cache_size(settings.cache_bytes());
+    pub fn open(dir: &Path, settings: Settings, kind: Kind) -> Result<Fjall> {
+        let mut builder = Database::builder(dir).cache_size(settings.cache_bytes());
         let mut options = KeyspaceCreateOptions::default();
         if !settings.compresses {
             builder = builder.journal_compression(CompressionType::None);
             options = options.data_block_compression_policy(CompressionPolicy::all(CompressionType::None));
         }
-        if tuning == Tuning::Tuned {
+        if kind == Kind::Fjall {
             // Full journals would force a flush before the memtable is full.
             builder = builder.max_journaling_size(DEFAULT_JOURNAL_BYTES.max(4 * settings.memtable_bytes));
             let compression = if settings.compresses { CompressionType::Lz4 } else { CompressionType::None };
@@ -46,11 +45,11 @@ impl Fjall {
             options = options.with_kv_separation(settings.has_large_values.then_some(separation));
         }
         let database = builder.open()?;
-        Ok(Fjall { keyspace: database.inner().keyspace("keys", || options)?, database, settings })
+        Ok(Fjall { keyspace: database.keyspace("keys", || options)?, database, settings })
     }
 
     fn write<T>(&self, body: impl FnOnce(&mut OwnedWriteBatch) -> Result<T>) -> Result<T> {
-        let mut batch = self.database.inner().batch().durability(Some(PersistMode::SyncData));
+        let mut batch = self.database.batch().durability(Some(PersistMode::SyncData));
         let value = body(&mut batch)?;
         batch.commit()?;
         Ok(value)
@@ -129,17 +128,6 @@ impl Store for Fjall {
         })
     }
 
-    fn update(&self, key: &[u8]) -> Result<()> {
-        loop {
-            let mut txn = self.database.write_tx()?.durability(Some(PersistMode::SyncData));
-            let value = txn.get(&self.keyspace, key)?.context("a key is missing")?;
-            txn.insert(&self.keyspace, key, value);
-            if txn.commit()?.is_ok() {
-                return Ok(());
-            }
-        }
-    }
-
     fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
         let mut checksum = Checksum::default();
         for key in keys {
@@ -149,12 +137,14 @@ impl Store for Fjall {
     }
 
     fn scan(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
-        scan_with(|start| self.keyspace.range(start..), starts, length)
-    }
-
-    fn scan_in_transaction(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
-        let txn = self.database.write_tx()?;
-        scan_with(|start| txn.range(&self.keyspace, start..), starts, length)
+        let mut checksum = Checksum::default();
+        for start in starts {
+            for entry in self.keyspace.range(&start[..]..).take(length) {
+                let (key, value) = entry.into_inner()?;
+                checksum.add(&key, &value);
+            }
+        }
+        Ok(checksum)
     }
 
     fn maintain(&mut self) -> Result<()> {
@@ -179,17 +169,6 @@ impl Store for Fjall {
     }
 
     fn is_busy(&self) -> Result<bool> {
-        Ok(self.keyspace.sealed_memtable_count() + self.database.inner().active_compactions() > 0)
+        Ok(self.keyspace.sealed_memtable_count() + self.database.active_compactions() > 0)
     }
-}
-
-fn scan_with(range: impl Fn(&[u8]) -> Iter, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
-    let mut checksum = Checksum::default();
-    for start in starts {
-        for entry in range(start).take(length) {
-            let (key, value) = entry.into_inner()?;
-            checksum.add(&key, &value);
-        }
-    }
-    Ok(checksum)
 }

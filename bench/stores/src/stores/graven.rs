@@ -1,20 +1,19 @@
 //! Graven, through its library and with its default options, except for `--write-memory-mib` and a wait for the lock.
 //! It finds a cgroup's memory limit by itself.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use graven::{Batch, Options, Transaction};
 
-use super::{KEYS_PER_GET_MANY, Settings, Store};
+use super::{Settings, Store};
 use crate::data::{Checksum, Pairs};
 
 /// A larger commit may exceed the limit of a batch, so it is a transaction.
 const MAX_BATCH_BYTES: usize = 60 << 20;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub struct Graven(graven::Store);
+pub struct Graven(pub graven::Store);
 
 pub fn options(settings: Settings) -> Options {
     let options = Options::new().lock_timeout(LOCK_TIMEOUT);
@@ -25,10 +24,6 @@ pub fn options(settings: Settings) -> Options {
 }
 
 impl Graven {
-    pub fn open(dir: &Path, options: &Options) -> Result<Graven> {
-        Ok(Graven(options.open(dir)?))
-    }
-
     fn write<T>(&self, body: impl FnOnce(&mut Transaction) -> Result<T>) -> Result<T> {
         let mut txn = self.0.begin_exclusive()?;
         let value = body(&mut txn)?;
@@ -104,24 +99,10 @@ impl Store for Graven {
         })
     }
 
-    fn update(&self, key: &[u8]) -> Result<()> {
-        self.0.transaction(|txn| Ok(txn.put(key, txn.get(key)?.context("a key is missing")?)?))
-    }
-
     fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
         let (view, mut checksum) = (self.0.view()?, Checksum::default());
         for key in keys {
             checksum.add(key, view.get(key)?.context("a key is missing")?);
-        }
-        Ok(checksum)
-    }
-
-    fn get_many(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
-        let (view, mut checksum) = (self.0.view()?, Checksum::default());
-        for keys in keys.chunks(KEYS_PER_GET_MANY) {
-            for (key, value) in keys.iter().zip(view.get_many(keys)?) {
-                checksum.add(key, value.context("a key is missing")?);
-            }
         }
         Ok(checksum)
     }
@@ -132,17 +113,6 @@ impl Store for Graven {
             for entry in view.range(&start[..]..).take(length) {
                 let entry = entry?;
                 checksum.add(entry.key, entry.value);
-            }
-        }
-        Ok(checksum)
-    }
-
-    fn scan_in_transaction(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
-        let (txn, mut checksum) = (self.0.begin()?, Checksum::default());
-        for start in starts {
-            for entry in txn.range(&start[..]..).take(length) {
-                let (key, value) = entry?;
-                checksum.add(&key, &value);
             }
         }
         Ok(checksum)

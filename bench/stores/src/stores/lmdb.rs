@@ -7,14 +7,15 @@ use std::ops::Bound;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use bench::Found;
+use bench::measure::Result as JobResult;
 use heed::types::Bytes;
-use heed::{
-    CommitOrAbort, CompactionOption, Database, Env, EnvFlags, EnvOpenOptions, PutFlags, RoTxn, RwTxn,
-};
+use heed::{CommitOrAbort, CompactionOption, Database, Env, EnvFlags, EnvOpenOptions, PutFlags, RwTxn};
 
 use super::{Settings, Store};
 use crate::data::{Checksum, Pairs};
-use crate::files;
+use crate::directory::free_bytes;
+use crate::ycsb::{failed, found};
 
 const MAP_BYTES: usize = 256 << 30;
 const MAX_READERS: u32 = 2048;
@@ -34,7 +35,7 @@ impl Lmdb {
     /// Loads a store in memory and copies its pages unchanged, if it fits there easily. On a disk, the load writes each
     /// page many times.
     pub fn create(dir: &Path, settings: Settings, pairs: &Pairs) -> Result<()> {
-        if pairs.count() * pairs.pair_bytes() as u64 > files::free_bytes(Path::new(MEMORY_DIR))? / 3 {
+        if pairs.numbers.end * pairs.data.pair_bytes() as u64 > free_bytes(Path::new(MEMORY_DIR))? / 3 {
             return Lmdb::open(dir, settings)?.put_all(pairs);
         }
         let memory = tempfile::tempdir_in(MEMORY_DIR)?;
@@ -45,7 +46,9 @@ impl Lmdb {
 
     fn open_with(dir: &Path, flags: EnvFlags) -> Result<Lmdb> {
         // SAFETY: nothing else opens or changes the directory, and no flag turns off locks or syncs.
-        let env = unsafe { EnvOpenOptions::new().map_size(MAP_BYTES).max_readers(MAX_READERS).flags(flags).open(dir)? };
+        let env = unsafe {
+            EnvOpenOptions::new().map_size(MAP_BYTES).max_readers(MAX_READERS).flags(flags).open(dir)?
+        };
         let opened = env.create_databases_and_commit(env.write_txn()?, |opener, txn| {
             opener.create_database::<Bytes, Bytes>(txn, None).map(CommitOrAbort::<_, ()>::Commit)
         });
@@ -58,18 +61,6 @@ impl Lmdb {
         let value = body(&mut txn)?;
         txn.commit()?;
         Ok(value)
-    }
-
-    fn scan_in(&self, txn: &RoTxn, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
-        let mut checksum = Checksum::default();
-        for start in starts {
-            for entry in self.table.range(txn, &(Bound::Included(&start[..]), Bound::Unbounded))?.take(length)
-            {
-                let (key, value) = entry?;
-                checksum.add(key, value);
-            }
-        }
-        Ok(checksum)
     }
 }
 
@@ -121,13 +112,6 @@ impl Store for Lmdb {
         })
     }
 
-    fn update(&self, key: &[u8]) -> Result<()> {
-        self.write(|txn| {
-            let value = self.table.get(txn, key)?.context("a key is missing")?.to_vec();
-            Ok(self.table.put(txn, key, &value)?)
-        })
-    }
-
     fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
         let (txn, mut checksum) = (self.env.read_txn()?, Checksum::default());
         for key in keys {
@@ -137,13 +121,15 @@ impl Store for Lmdb {
     }
 
     fn scan(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
-        let txn = self.env.read_txn()?;
-        self.scan_in(&txn, starts, length)
-    }
-
-    fn scan_in_transaction(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
-        let txn = self.env.write_txn()?;
-        self.scan_in(&txn, starts, length)
+        let (txn, mut checksum) = (self.env.read_txn()?, Checksum::default());
+        for start in starts {
+            let range = (Bound::Included(&start[..]), Bound::Unbounded);
+            for entry in self.table.range(&txn, &range)?.take(length) {
+                let (key, value) = entry?;
+                checksum.add(key, value);
+            }
+        }
+        Ok(checksum)
     }
 
     /// LMDB has no maintenance in place. This replaces the file with a compacted copy, as `mdb_copy -c` makes.
@@ -154,46 +140,34 @@ impl Store for Lmdb {
     }
 }
 
-#[cfg(feature = "ycsb")]
-mod jobs {
-    use bench::Found;
-    use bench::measure::Result;
+impl bench::Store for Lmdb {
+    fn write(&self, keys: &[Vec<u8>], values: &[Vec<u8>]) -> JobResult<i64> {
+        let pairs = Vec::from_iter(keys.iter().zip(values).map(|(key, value)| (&key[..], &value[..])));
+        self.commit(&pairs).map(|()| 0).map_err(failed)
+    }
 
-    use super::{Bound, Lmdb};
-    use crate::ycsb::{failed, found};
-
-    impl bench::Store for Lmdb {
-        fn write(&self, keys: &[Vec<u8>], values: &[Vec<u8>]) -> Result<i64> {
-            let mut pairs = keys.iter().zip(values);
-            let written = Lmdb::write(self, |txn| {
-                pairs.try_for_each(|(key, value)| Ok(self.table.put(txn, key, value)?))
-            });
-            written.map(|()| 0).map_err(failed)
+    fn read(&self, keys: &[Vec<u8>], visit: &mut dyn FnMut(Option<Found<'_>>)) -> JobResult<()> {
+        let txn = self.env.read_txn().map_err(failed)?;
+        for key in keys {
+            visit(self.table.get(&txn, key).map_err(failed)?.map(|value| found(key, value)));
         }
+        Ok(())
+    }
 
-        fn read(&self, keys: &[Vec<u8>], visit: &mut dyn FnMut(Option<Found<'_>>)) -> Result<()> {
-            let txn = self.env.read_txn().map_err(failed)?;
-            for key in keys {
-                visit(self.table.get(&txn, key).map_err(failed)?.map(|value| found(key, value)));
-            }
-            Ok(())
-        }
+    fn scan(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        limit: u64,
+        visit: &mut dyn FnMut(Found<'_>),
+    ) -> JobResult<()> {
+        let txn = self.env.read_txn().map_err(failed)?;
+        let range = (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded));
+        let mut entries = self.table.range(&txn, &range).map_err(failed)?.take(limit as usize);
+        entries.try_for_each(|entry| entry.map(|(key, value)| visit(found(key, value)))).map_err(failed)
+    }
 
-        fn scan(
-            &self,
-            start: &[u8],
-            end: Option<&[u8]>,
-            limit: u64,
-            visit: &mut dyn FnMut(Found<'_>),
-        ) -> Result<()> {
-            let txn = self.env.read_txn().map_err(failed)?;
-            let range = (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded));
-            let mut entries = self.table.range(&txn, &range).map_err(failed)?.take(limit as usize);
-            entries.try_for_each(|entry| entry.map(|(key, value)| visit(found(key, value)))).map_err(failed)
-        }
-
-        fn close(self: Box<Self>) -> Result<()> {
-            Ok(())
-        }
+    fn close(self: Box<Self>) -> JobResult<()> {
+        Ok(())
     }
 }

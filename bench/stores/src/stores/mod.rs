@@ -1,26 +1,28 @@
 //! The compared stores behind one interface. Each keeps its default settings unless its file says otherwise.
+#![cfg_attr(not(feature = "others"), allow(dead_code, reason = "only other stores use it"))]
 
-#[cfg(feature = "fjall")]
+#[cfg(feature = "others")]
 mod fjall;
 mod graven;
-#[cfg(feature = "lmdb")]
+#[cfg(feature = "others")]
 mod lmdb;
-#[cfg(feature = "redb")]
+#[cfg(feature = "others")]
 mod redb;
-#[cfg(feature = "rocksdb")]
+#[cfg(feature = "others")]
 mod rocksdb;
-mod settings;
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use serde::{Deserialize, Serialize};
 
 use crate::data::{Checksum, Pairs};
-pub use settings::{Settings, Tuning, memtable_bytes};
 
-pub const LOAD_BATCH: usize = 10_000;
-const KEYS_PER_GET_MANY: usize = 64;
+const LOAD_BATCH: usize = 10_000;
+/// About what a batch of an LSM tree needs for a pair, beyond its key and value.
+const PAIR_OVERHEAD_BYTES: usize = 32;
+const MAX_MEMTABLE_BYTES: u64 = 512 << 20;
 
 /// Each write is one transaction, and is durable when its method returns.
 pub trait Store: Sync {
@@ -37,7 +39,7 @@ pub trait Store: Sync {
 
     fn delete_all(&self, pairs: &Pairs) -> Result<()>;
 
-    /// Deletes each range of `Pairs::for_each_range`, and then puts its keys. See `Kind::replaces_ranges`.
+    /// Deletes each range of `Pairs::for_each_range`, and then puts its keys. Only Graven and redb do.
     fn replace_ranges(&self, _ranges: &Pairs) -> Result<()> {
         bail!("this store does not run the row")
     }
@@ -48,22 +50,11 @@ pub trait Store: Sync {
     /// Reads and deletes `count` keys: the first, the last, the first again, and so on.
     fn pop(&self, count: u64) -> Result<Checksum>;
 
-    /// Reads a key and writes its value back. The transaction is serializable.
-    fn update(&self, key: &[u8]) -> Result<()>;
-
     /// Reads the value of each key, in one read transaction if the store has those.
     fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum>;
 
-    /// The same through the store's call for many keys, if it has one, with `KEYS_PER_GET_MANY` in each call.
-    fn get_many(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
-        self.get(keys)
-    }
-
     /// Reads up to `length` keys with their values from each start on.
     fn scan(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum>;
-
-    /// The same in a write transaction, which is then rolled back.
-    fn scan_in_transaction(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum>;
 
     /// Reads all keys and values.
     fn contents(&self) -> Result<Checksum> {
@@ -99,24 +90,18 @@ pub trait Store: Sync {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, Serialize, Deserialize)]
 pub enum Kind {
     Graven,
-    #[cfg(feature = "lmdb")]
     Lmdb,
-    #[cfg(feature = "redb")]
     Redb,
     /// With a large memtable, and separate files for large values
-    #[cfg(feature = "fjall")]
     Fjall,
     /// With its default memtable
-    #[cfg(feature = "fjall")]
     FjallDefault,
     /// With large memtables, recycled logs, and separate files for large values
-    #[cfg(feature = "rocksdb")]
     Rocksdb,
     /// With its default memtables
-    #[cfg(feature = "rocksdb")]
     RocksdbDefault,
     /// Graven with `Options::read_back(false)`
     GravenNoReadBack,
@@ -126,17 +111,11 @@ impl Kind {
     pub fn name(self) -> &'static str {
         match self {
             Kind::Graven => "Graven",
-            #[cfg(feature = "lmdb")]
             Kind::Lmdb => "LMDB",
-            #[cfg(feature = "redb")]
             Kind::Redb => "redb",
-            #[cfg(feature = "fjall")]
             Kind::Fjall => "fjall",
-            #[cfg(feature = "fjall")]
             Kind::FjallDefault => "fjall-default",
-            #[cfg(feature = "rocksdb")]
             Kind::Rocksdb => "RocksDB",
-            #[cfg(feature = "rocksdb")]
             Kind::RocksdbDefault => "RocksDB-default",
             Kind::GravenNoReadBack => "Graven-no-read-back",
         }
@@ -146,36 +125,10 @@ impl Kind {
         matches!(self, Kind::Graven | Kind::GravenNoReadBack)
     }
 
-    /// Whether the store implements `Store::replace_ranges`.
-    pub fn replaces_ranges(self) -> bool {
-        #[cfg(feature = "redb")]
-        if self == Kind::Redb {
-            return true;
-        }
-        self.is_graven()
-    }
-
-    /// Only an LSM tree has two settings.
-    pub fn tuning(self) -> Option<Tuning> {
-        match self {
-            #[cfg(feature = "fjall")]
-            Kind::Fjall => Some(Tuning::Tuned),
-            #[cfg(feature = "fjall")]
-            Kind::FjallDefault => Some(Tuning::Default),
-            #[cfg(feature = "rocksdb")]
-            Kind::Rocksdb => Some(Tuning::Tuned),
-            #[cfg(feature = "rocksdb")]
-            Kind::RocksdbDefault => Some(Tuning::Default),
-            _ => None,
-        }
-    }
-
     /// The column of the tables, which both settings of a store share.
     pub fn column(self) -> Kind {
         match self {
-            #[cfg(feature = "fjall")]
             Kind::FjallDefault => Kind::Fjall,
-            #[cfg(feature = "rocksdb")]
             Kind::RocksdbDefault => Kind::Rocksdb,
             _ => self,
         }
@@ -187,9 +140,7 @@ impl Kind {
             // It arranges and compresses its file by whether that fits in memory.
             Kind::Graven | Kind::GravenNoReadBack => settings.memory_bytes,
             // It keeps the memtable size that it was created with.
-            #[cfg(feature = "fjall")]
             Kind::Fjall => Some(settings.memtable_bytes),
-            #[allow(unreachable_patterns, reason = "the other stores are optional")]
             _ => None,
         };
         bytes.map(|bytes| format!("-{}mib", bytes >> 20)).unwrap_or_default()
@@ -197,45 +148,43 @@ impl Kind {
 
     /// Whether commits leave work for later, so that their first seconds are faster than the steady rate.
     pub fn defers_work(self) -> bool {
-        self.is_graven() || self.tuning().is_some()
+        !matches!(self, Kind::Lmdb | Kind::Redb)
     }
 
     pub fn open(self, dir: &Path, settings: Settings) -> Result<Box<dyn Store>> {
         Ok(match self {
-            Kind::Graven => Box::new(graven::Graven::open(dir, &graven::options(settings))?),
+            Kind::Graven => Box::new(graven::Graven(graven::options(settings).open(dir)?)),
             Kind::GravenNoReadBack => {
-                Box::new(graven::Graven::open(dir, &graven::options(settings).read_back(false))?)
+                Box::new(graven::Graven(graven::options(settings).read_back(false).open(dir)?))
             }
-            #[cfg(feature = "lmdb")]
+            #[cfg(feature = "others")]
             Kind::Lmdb => Box::new(lmdb::Lmdb::open(dir, settings)?),
-            #[cfg(feature = "redb")]
+            #[cfg(feature = "others")]
             Kind::Redb => Box::new(redb::Redb::open(dir, settings)?),
-            #[cfg(feature = "fjall")]
-            Kind::Fjall => Box::new(fjall::Fjall::open(dir, settings, Tuning::Tuned)?),
-            #[cfg(feature = "fjall")]
-            Kind::FjallDefault => Box::new(fjall::Fjall::open(dir, settings, Tuning::Default)?),
-            #[cfg(feature = "rocksdb")]
-            Kind::Rocksdb => Box::new(rocksdb::Rocksdb::open(dir, settings, Tuning::Tuned)?),
-            #[cfg(feature = "rocksdb")]
-            Kind::RocksdbDefault => Box::new(rocksdb::Rocksdb::open(dir, settings, Tuning::Default)?),
+            #[cfg(feature = "others")]
+            Kind::Fjall | Kind::FjallDefault => Box::new(fjall::Fjall::open(dir, settings, self)?),
+            #[cfg(feature = "others")]
+            Kind::Rocksdb | Kind::RocksdbDefault => Box::new(rocksdb::Rocksdb::open(dir, settings, self)?),
+            #[cfg(not(feature = "others"))]
+            _ => bail!("this build has no {}", self.name()),
         })
     }
 
     /// Opens a store for the jobs of `graven-bench`.
-    #[cfg(feature = "ycsb")]
+    #[cfg(feature = "others")]
     pub fn open_for_jobs(self, dir: &Path, settings: Settings) -> Result<Box<dyn bench::Store>> {
         std::fs::create_dir_all(dir)?;
         Ok(match self {
             Kind::Graven => Box::new(graven::options(settings).open(dir)?),
             Kind::Lmdb => Box::new(lmdb::Lmdb::open(dir, settings)?),
-            Kind::Rocksdb => Box::new(rocksdb::Rocksdb::open(dir, settings, Tuning::Tuned)?),
+            Kind::Rocksdb => Box::new(rocksdb::Rocksdb::open(dir, settings, self)?),
             _ => bail!("{} does not run jobs", self.name()),
         })
     }
 
     /// Creates a store in an empty directory. This is not measured, so a store may do it in its fastest way.
     pub fn create(self, dir: &Path, settings: Settings, pairs: &Pairs) -> Result<()> {
-        #[cfg(feature = "lmdb")]
+        #[cfg(feature = "others")]
         if self == Kind::Lmdb {
             return lmdb::Lmdb::create(dir, settings, pairs);
         }
@@ -249,6 +198,50 @@ impl Kind {
     }
 }
 
+/// What follows from the options of a run.
+#[derive(Clone, Copy)]
+pub struct Settings {
+    /// The limit of the process, including the page cache.
+    pub memory_bytes: Option<u64>,
+    /// Graven's limit for changes that wait for a checkpoint, instead of its default.
+    pub write_memory_bytes: Option<u64>,
+    /// Replaces the default of `Settings::cache_bytes`.
+    pub chosen_cache_bytes: Option<u64>,
+    /// Of a tuned LSM tree.
+    pub memtable_bytes: u64,
+    /// Whether the values are worth compressing.
+    pub compresses: bool,
+    pub has_large_values: bool,
+}
+
+impl Settings {
+    /// For a store that does not read through a memory map. Without a memory limit it holds ten million keys.
+    pub fn cache_bytes(self) -> u64 {
+        self.chosen_cache_bytes.unwrap_or(self.memory_bytes.map_or(8 << 30, |limit| limit / 4))
+    }
+
+    /// Splits a transaction into the largest batches that an LSM tree can reasonably write. A batch and its copy in the
+    /// memtable must both fit in memory.
+    pub fn batches(self, pairs: &Pairs) -> Vec<Pairs> {
+        let max_bytes = self.memory_bytes.map_or(1 << 30, |limit| (limit / 16).min(1 << 30));
+        let length = max_bytes as usize / (pairs.data.pair_bytes() + PAIR_OVERHEAD_BYTES);
+        let batches: Vec<_> = pairs.chunks(length).collect();
+        if batches.len() > 1 {
+            eprintln!("note: the next transaction is split into {} atomic batches", batches.len());
+        }
+        batches
+    }
+}
+
+/// A quarter of the memory for writes, because an LSM tree has several memtables while it flushes. By default that
+/// memory is a quarter of the limit, like the cache.
+pub fn memtable_bytes(memory_bytes: Option<u64>, write_memory_bytes: Option<u64>) -> u64 {
+    match write_memory_bytes {
+        Some(bytes) => bytes / 4,
+        None => memory_bytes.map_or(MAX_MEMTABLE_BYTES, |limit| (limit / 16).min(MAX_MEMTABLE_BYTES)),
+    }
+}
+
 /// Prints the versions of the stores in this program, in one line that names each store once.
 pub fn print_versions(kinds: &[Kind]) -> Result<()> {
     let mut columns: Vec<_> = kinds.iter().map(|kind| kind.column()).collect();
@@ -259,20 +252,17 @@ pub fn print_versions(kinds: &[Kind]) -> Result<()> {
     Ok(())
 }
 
-fn version(kind: Kind) -> Result<String> {
-    match kind {
+fn version(column: Kind) -> Result<String> {
+    match column {
         Kind::Graven | Kind::GravenNoReadBack => crate_version("graven"),
-        #[cfg(feature = "lmdb")]
+        #[cfg(feature = "others")]
         Kind::Lmdb => {
             let heed::LmdbVersion { major, minor, patch, .. } = heed::lmdb_version();
             Ok(format!("{major}.{minor}.{patch} (heed {})", crate_version("heed")?))
         }
-        #[cfg(feature = "redb")]
-        Kind::Redb => crate_version("redb"),
-        #[cfg(feature = "fjall")]
-        Kind::Fjall | Kind::FjallDefault => crate_version("fjall"),
-        #[cfg(feature = "rocksdb")]
-        Kind::Rocksdb | Kind::RocksdbDefault => rocksdb::linked_version(),
+        #[cfg(feature = "others")]
+        Kind::Rocksdb => rocksdb::linked_version(),
+        _ => crate_version(column.name()),
     }
 }
 

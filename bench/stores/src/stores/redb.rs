@@ -91,14 +91,6 @@ impl Store for Redb {
         })
     }
 
-    fn update(&self, key: &[u8]) -> Result<()> {
-        self.write(|table| {
-            let value = table.get(key)?.context("a key is missing")?.value().to_vec();
-            table.insert(key, &value[..])?;
-            Ok(())
-        })
-    }
-
     fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
         let (table, mut checksum) = (self.0.begin_read()?.open_table(TABLE)?, Checksum::default());
         for key in keys {
@@ -108,12 +100,14 @@ impl Store for Redb {
     }
 
     fn scan(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
-        scan_in(&self.0.begin_read()?.open_table(TABLE)?, starts, length)
-    }
-
-    fn scan_in_transaction(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
-        let txn = self.0.begin_write()?;
-        scan_in(&txn.open_table(TABLE)?, starts, length)
+        let (table, mut checksum) = (self.0.begin_read()?.open_table(TABLE)?, Checksum::default());
+        for start in starts {
+            for entry in table.range(&start[..]..)?.take(length) {
+                let (key, value) = entry?;
+                checksum.add(key.value(), value.value());
+            }
+        }
+        Ok(checksum)
     }
 
     fn maintain(&mut self) -> Result<()> {
@@ -125,19 +119,4 @@ impl Store for Redb {
     fn flush(self: Box<Self>) -> Result<Option<Box<dyn Store>>> {
         Ok(Some(self))
     }
-}
-
-fn scan_in(
-    table: &impl ReadableTable<&'static [u8], &'static [u8]>,
-    starts: &[Vec<u8>],
-    length: usize,
-) -> Result<Checksum> {
-    let mut checksum = Checksum::default();
-    for start in starts {
-        for entry in table.range(&start[..]..)?.take(length) {
-            let (key, value) = entry?;
-            checksum.add(key.value(), value.value());
-        }
-    }
-    Ok(checksum)
 }

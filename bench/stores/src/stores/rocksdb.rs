@@ -7,27 +7,26 @@
 //! Tuned, it also has three large memtables, a first level to match, recycled logs, and at least four background jobs.
 //! Large values then go to blob files, with garbage collection.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::Path;
-use std::sync::Mutex;
 
 use anyhow::{Context, Result};
+use bench::Found;
+use bench::measure::Result as JobResult;
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, DEFAULT_COLUMN_FAMILY_NAME, IngestExternalFileOptions,
-    Options, SstFileWriter, WriteBatch, WriteOptions,
+    BlockBasedOptions, Cache, DB, DBCompressionType, IngestExternalFileOptions, Options, SstFileWriter,
+    WriteBatch, WriteOptions,
 };
 
-use super::{KEYS_PER_GET_MANY, Settings, Store, Tuning};
+use super::{Kind, Settings, Store};
 use crate::data::{Checksum, LARGE_VALUE_BYTES, Pairs};
+use crate::ycsb::{failed, found};
 
-const KEY_LOCKS: usize = 4096;
 /// An ingested file is about as large as those that RocksDB writes itself.
 const FILE_BYTES: usize = 64 << 20;
 
 pub struct Rocksdb {
     db: DB,
     options: Options,
-    key_locks: Vec<Mutex<()>>,
     settings: Settings,
     has_blob_files: bool,
 }
@@ -40,7 +39,7 @@ pub fn linked_version() -> Result<String> {
 }
 
 impl Rocksdb {
-    pub fn open(dir: &Path, settings: Settings, tuning: Tuning) -> Result<Rocksdb> {
+    pub fn open(dir: &Path, settings: Settings, kind: Kind) -> Result<Rocksdb> {
         let cache = Cache::new_lru_cache(settings.cache_bytes() as usize);
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&cache);
@@ -53,7 +52,7 @@ impl Rocksdb {
         options.set_level_compaction_dynamic_level_bytes(true);
         let cores = std::thread::available_parallelism()?.get() as i32;
         options.increase_parallelism(cores.max(2));
-        if tuning == Tuning::Tuned {
+        if kind == Kind::Rocksdb {
             options.set_write_buffer_size(settings.memtable_bytes as usize);
             options.set_max_write_buffer_number(3);
             // Level 0 is compacted at four files.
@@ -61,7 +60,7 @@ impl Rocksdb {
             options.set_recycle_log_file_num(4);
             options.set_max_background_jobs(cores.max(4));
         }
-        let has_blob_files = tuning == Tuning::Tuned && settings.has_large_values;
+        let has_blob_files = kind == Kind::Rocksdb && settings.has_large_values;
         if has_blob_files {
             options.set_enable_blob_files(true);
             options.set_min_blob_size(LARGE_VALUE_BYTES as u64);
@@ -69,10 +68,7 @@ impl Rocksdb {
             options.set_blob_compression_type(compression);
             options.set_blob_cache(&cache);
         }
-        // MultiGet needs a handle, which only a column family that is opened by name has.
-        let db = DB::open_cf_with_opts(&options, dir, [(DEFAULT_COLUMN_FAMILY_NAME, options.clone())])?;
-        let key_locks = (0..KEY_LOCKS).map(|_| Mutex::new(())).collect();
-        Ok(Rocksdb { db, options, key_locks, settings, has_blob_files })
+        Ok(Rocksdb { db: DB::open(&options, dir)?, options, settings, has_blob_files })
     }
 
     fn write<T>(&self, body: impl FnOnce(&mut WriteBatch) -> Result<T>) -> Result<T> {
@@ -112,7 +108,7 @@ impl Store for Rocksdb {
             return self.put_all(pairs);
         }
         let mut paths = Vec::new();
-        for (number, pairs) in pairs.chunks(FILE_BYTES / pairs.pair_bytes()).enumerate() {
+        for (number, pairs) in pairs.chunks(FILE_BYTES / pairs.data.pair_bytes()).enumerate() {
             let path = self.db.path().join(format!("load-{number}"));
             let mut writer = SstFileWriter::create(&self.options);
             writer.open(&path)?;
@@ -182,30 +178,10 @@ impl Store for Rocksdb {
         })
     }
 
-    /// Holds a lock on the key until the write is durable, as a `TransactionDB` does. That type would change the other
-    /// rows too.
-    fn update(&self, key: &[u8]) -> Result<()> {
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
-        let _lock = self.key_locks[hash as usize % KEY_LOCKS].lock().expect("a panic aborts");
-        let value = self.db.get_pinned(key)?.context("a key is missing")?;
-        self.commit(&[(key, &value)])
-    }
-
     fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
         let mut checksum = Checksum::default();
         for key in keys {
             checksum.add(key, &self.db.get_pinned(key)?.context("a key is missing")?);
-        }
-        Ok(checksum)
-    }
-
-    fn get_many(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
-        let family = self.db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME).expect("it was opened by name");
-        let mut checksum = Checksum::default();
-        for keys in keys.chunks(KEYS_PER_GET_MANY) {
-            for (key, value) in keys.iter().zip(self.db.batched_multi_get_cf(family, keys, false)) {
-                checksum.add(key, &value?.context("a key is missing")?);
-            }
         }
         Ok(checksum)
     }
@@ -222,11 +198,6 @@ impl Store for Rocksdb {
             entries.status()?;
         }
         Ok(checksum)
-    }
-
-    /// A batch has no reads, so this equals `scan`.
-    fn scan_in_transaction(&self, starts: &[Vec<u8>], length: usize) -> Result<Checksum> {
-        self.scan(starts, length)
     }
 
     fn maintain(&mut self) -> Result<()> {
@@ -247,11 +218,7 @@ impl Store for Rocksdb {
 
     fn is_busy(&self) -> Result<bool> {
         for property in ["compaction-pending", "num-running-compactions", "num-running-flushes"] {
-            if self
-                .db
-                .property_int_value(format!("rocksdb.{property}").as_str())?
-                .is_some_and(|count| count > 0)
-            {
+            if self.db.property_int_value(format!("rocksdb.{property}").as_str())? > Some(0) {
                 return Ok(true);
             }
         }
@@ -259,51 +226,42 @@ impl Store for Rocksdb {
     }
 }
 
-#[cfg(feature = "ycsb")]
-mod jobs {
-    use bench::Found;
-    use bench::measure::Result;
+impl bench::Store for Rocksdb {
+    fn write(&self, keys: &[Vec<u8>], values: &[Vec<u8>]) -> JobResult<i64> {
+        let pairs = Vec::from_iter(keys.iter().zip(values).map(|(key, value)| (&key[..], &value[..])));
+        Store::commit(self, &pairs).map(|()| 0).map_err(failed)
+    }
 
-    use super::Rocksdb;
-    use crate::ycsb::{failed, found};
-
-    impl bench::Store for Rocksdb {
-        fn write(&self, keys: &[Vec<u8>], values: &[Vec<u8>]) -> Result<i64> {
-            let pairs = Vec::from_iter(keys.iter().zip(values).map(|(key, value)| (&key[..], &value[..])));
-            super::Store::commit(self, &pairs).map(|()| 0).map_err(failed)
+    fn read(&self, keys: &[Vec<u8>], visit: &mut dyn FnMut(Option<Found<'_>>)) -> JobResult<()> {
+        for key in keys {
+            visit(self.db.get_pinned(key).map_err(failed)?.as_ref().map(|value| found(key, value)));
         }
+        Ok(())
+    }
 
-        fn read(&self, keys: &[Vec<u8>], visit: &mut dyn FnMut(Option<Found<'_>>)) -> Result<()> {
-            for key in keys {
-                visit(self.db.get_pinned(key).map_err(failed)?.as_ref().map(|value| found(key, value)));
+    fn scan(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        limit: u64,
+        visit: &mut dyn FnMut(Found<'_>),
+    ) -> JobResult<()> {
+        let mut entries = self.db.raw_iterator();
+        entries.seek(start);
+        for count in 1..=limit {
+            let Some((key, value)) = entries.item().filter(|(key, _)| end.is_none_or(|end| *key < end))
+            else {
+                break;
+            };
+            visit(found(key, value));
+            if count < limit {
+                entries.next();
             }
-            Ok(())
         }
+        entries.status().map_err(failed)
+    }
 
-        fn scan(
-            &self,
-            start: &[u8],
-            end: Option<&[u8]>,
-            limit: u64,
-            visit: &mut dyn FnMut(Found<'_>),
-        ) -> Result<()> {
-            let mut entries = self.db.raw_iterator();
-            entries.seek(start);
-            for count in 1..=limit {
-                let Some((key, value)) = entries.item().filter(|(key, _)| end.is_none_or(|end| *key < end))
-                else {
-                    break;
-                };
-                visit(found(key, value));
-                if count < limit {
-                    entries.next();
-                }
-            }
-            entries.status().map_err(failed)
-        }
-
-        fn close(self: Box<Self>) -> Result<()> {
-            super::Store::close(self).map_err(failed)
-        }
+    fn close(self: Box<Self>) -> JobResult<()> {
+        Store::close(self).map_err(failed)
     }
 }
