@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use net::front::tls::ConnectError;
+use replication::{Message, MessageKind};
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::warn;
@@ -14,13 +15,12 @@ use tracing::warn;
 use crate::client::{Client, Request, Response};
 use crate::dial::Url;
 use crate::error::Error;
-use crate::handlers::Raft;
 use crate::headers::{self, hex};
-use crate::lock;
 use crate::metrics::Metrics;
 use crate::options::Options;
-use crate::peer::{Peer, UNKNOWN_LABEL, UnflushedStreams, log};
+use crate::peer::{Peer, PeerKind, UNKNOWN_LABEL, UnflushedStreams, log};
 use crate::rejection::{DUPLICATE_STATUS, LogLimiter, Rejection, Topic};
+use crate::{Raft, lock};
 
 pub(crate) struct TransportState {
     pub(crate) client: Client,
@@ -49,6 +49,11 @@ impl TransportState {
         self.has_witness.load(Ordering::Relaxed)
     }
 
+    /// Adds the headers that identify this process, its member and its cluster.
+    pub(crate) fn with_identity(&self, request: Request) -> Request {
+        request.with_identity(&self.options).header(headers::PROCESS, &self.process)
+    }
+
     pub(crate) fn with_stored_form(&self, request: Request) -> Request {
         match &self.options.stored_form {
             Some(form) => request.header(headers::STORED_FORM, form),
@@ -57,7 +62,7 @@ impl TransportState {
     }
 
     /// Whether a peer's headers name this member's stored form.
-    pub(crate) fn is_own_stored_form(&self, head: &http::HeaderMap) -> bool {
+    pub(crate) fn is_own_stored_form(&self, head: &HeaderMap) -> bool {
         self.options
             .stored_form
             .as_ref()
@@ -99,18 +104,9 @@ impl TransportState {
         Error::Refused { status, text }
     }
 
-    /// Counts and logs the rejection of a caller that claims to be `from`.
-    pub(crate) fn record_rejection(&self, from: u64, rejection: &Rejection) {
-        self.record_rejected_request(from, rejection, None);
-    }
-
-    /// Like `record_rejection`, with the headers of the rejected request.
-    pub(crate) fn record_rejected_request(
-        &self,
-        from: u64,
-        rejection: &Rejection,
-        head: Option<&http::HeaderMap>,
-    ) {
+    /// Counts and logs the rejection of a caller that claims to be `from`. `head` has the headers of its request, if it
+    /// made one.
+    pub(crate) fn record_rejection(&self, from: u64, rejection: &Rejection, head: Option<&HeaderMap>) {
         let peer = lock(&self.membership).member(from);
         let label = peer.as_ref().map_or(UNKNOWN_LABEL, |peer| &peer.label);
         let topic = if peer.is_some() { Topic::Rejected } else { Topic::RejectedUnknown };
@@ -158,7 +154,6 @@ pub(crate) fn stream_rejected(shared: &TransportState, peer: &Peer, response: &R
     }
 }
 
-/// A caller that claims to be `from` was rejected. `head` has the headers of its request, if it made one.
 fn log_rejected(shared: &TransportState, from: u64, rejection: &Rejection, head: Option<&HeaderMap>) {
     let (local_member_id, cluster_id, from) = (&shared.label, hex(shared.options.cluster_id), hex(from));
     let header = |name| head.and_then(|head| headers::text(head, name));
@@ -325,4 +320,53 @@ impl Membership {
         self.unknown_peers.push_back(start_peer(id, urls));
         self.unknown_peers.back().cloned()
     }
+}
+
+// Checks that a peer belongs to this cluster and may send a message. `replication` checks the message against the log.
+
+pub(crate) fn check_cluster(head: &HeaderMap, options: &Options) -> Result<(), Rejection> {
+    if !headers::is_compatible(head, &options.version) {
+        return Err(Rejection::Version);
+    }
+    if headers::id(head, headers::CLUSTER) != Some(options.cluster_id) {
+        return Err(Rejection::Cluster);
+    }
+    Ok(())
+}
+
+/// Records whether the peer can run beside a witness, and rejects it if it would have to.
+pub(crate) fn check_witness(shared: &TransportState, peer: &Peer, head: &HeaderMap) -> Result<(), Rejection> {
+    peer.set_supports_witness(headers::supports_witness(head));
+    require_witness_support(shared, peer)
+}
+
+fn require_witness_support(shared: &TransportState, peer: &Peer) -> Result<(), Rejection> {
+    if shared.has_witness() && !peer.supports_witness() { Err(Rejection::Witness) } else { Ok(()) }
+}
+
+pub(crate) fn check_message(
+    shared: &TransportState,
+    peer: &Peer,
+    message: Message,
+) -> Result<Message, Rejection> {
+    use MessageKind::{Append, Heartbeat, PreVote, Propose, ReadRequest, ReadResponse, TransferLeader, Vote};
+    if message.to != shared.options.member_id {
+        return Err(Rejection::Receiver);
+    }
+    // The stream may be older than the witness.
+    require_witness_support(shared, peer)?;
+    // A follower forwards these to the leader with their original sender.
+    let is_forwarded = matches!(message.kind, Propose | ReadRequest | TransferLeader);
+    if message.from != peer.id && (!is_forwarded || lock(&shared.membership).is_removed(message.from)) {
+        return Err(Rejection::Sender);
+    }
+    match (peer.kind, message.kind) {
+        (PeerKind::Member, Heartbeat) => lock(&shared.membership).record_heartbeat(),
+        (PeerKind::Member, MessageKind::AppendResponse) if !message.reject => {
+            peer.set_acknowledged(message.index)
+        }
+        (PeerKind::Member, _) | (_, Append | Heartbeat | PreVote | Vote | ReadResponse) => {}
+        (PeerKind::Unknown, _) => return Err(Rejection::Unknown),
+    }
+    Ok(message)
 }
