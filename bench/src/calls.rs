@@ -3,12 +3,13 @@
 
 use std::time::{Duration, Instant};
 
+use prost::Message;
+
 use crate::client::{Client, Events, Failure, Method, Outcome};
 use crate::error::{Error, Result};
 use crate::measure::Stop;
+use crate::runner::POLL_INTERVAL;
 
-/// The longest delay before Ctrl-C is noticed while no response arrives.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The server counts as failed if no call completes for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const BACKOFF: Duration = Duration::from_millis(20);
@@ -110,9 +111,7 @@ pub(crate) fn drive(
             }
             last_response_at = Instant::now();
         }
-        client
-            .poll(wake, &mut events)
-            .map_err(|error| Error::Wrong(format!("cannot wait for responses: {error}")))?;
+        wait(client, wake, &mut events)?;
         for event in events.iter() {
             last_response_at = event.at;
             let response = match event.outcome {
@@ -141,6 +140,101 @@ pub(crate) fn drive(
     }
 }
 
+/// Sends the queued requests, waits for an event or for `until`, and replaces the contents of `events`.
+pub(crate) fn wait(client: &mut Client, until: Instant, events: &mut Events) -> Result<()> {
+    client.poll(until, events).map_err(|error| Error::Wrong(format!("cannot wait for responses: {error}")))
+}
+
+pub(crate) enum Handled {
+    Done,
+    /// Send the request again after [`BACKOFF`].
+    Repeat,
+}
+
+/// Sends all `requests`, each of which is an item and its message. `done` gets the item with the result.
+pub(crate) fn call_each<T>(
+    client: &mut Client,
+    clients: usize,
+    stop: &Stop,
+    method: Method,
+    requests: impl Iterator<Item = (T, Vec<u8>)>,
+    done: impl FnMut(&T, CallResult<'_>) -> Result<Handled>,
+) -> Result<()> {
+    let mut each = Each::new(clients, method, requests, done);
+    drive(client, clients, stop, None, &mut each)?;
+    while !each.rejected.is_empty() {
+        drive(client, clients, stop, None, &mut each)?;
+    }
+    Ok(())
+}
+
+/// Makes one call with a long timeout. The inner error says why it has failed.
+pub(crate) fn call_once<A: Message + Default>(
+    client: &mut Client,
+    stop: &Stop,
+    login: Option<&dyn Login>,
+    method: Method,
+    request: &impl Message,
+) -> Result<Result<A, String>> {
+    let mut result = Err("no response".to_owned());
+    let done = |(): &(), done: CallResult<'_>| {
+        let decode = |bytes| A::decode(bytes).map_err(|_| "its response is malformed".to_owned());
+        result = done.response.map_err(Failure::to_string).and_then(decode);
+        Ok(Handled::Done)
+    };
+    drive(
+        client,
+        1,
+        stop,
+        login,
+        &mut Each::new(1, method, [((), request.encode_to_vec())].into_iter(), done),
+    )?;
+    Ok(result)
+}
+
+struct Each<T, I, F> {
+    method: Method,
+    requests: I,
+    done: F,
+    /// By client.
+    sent: Vec<Option<(T, Vec<u8>)>>,
+    rejected: Vec<(T, Vec<u8>)>,
+    resume_at: Option<Instant>,
+}
+
+impl<T, I, F> Each<T, I, F> {
+    fn new(clients: usize, method: Method, requests: I, done: F) -> Self {
+        let sent = (0..clients).map(|_| None).collect();
+        Each { method, requests, done, sent, rejected: Vec::new(), resume_at: None }
+    }
+}
+
+impl<T, I, F> CallSource for Each<T, I, F>
+where
+    I: Iterator<Item = (T, Vec<u8>)>,
+    F: FnMut(&T, CallResult<'_>) -> Result<Handled>,
+{
+    fn next(&mut self, client: usize, now: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
+        if let Some(later) = self.resume_at.filter(|at| now < *at) {
+            return Ok(NextCall::At(later));
+        }
+        let Some(request) = self.rejected.pop().or_else(|| self.requests.next()) else {
+            return Ok(NextCall::End);
+        };
+        message.extend_from_slice(&self.sent[client].insert(request).1);
+        Ok(NextCall::Call(self.method))
+    }
+
+    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
+        let (request, at) = (self.sent[done.client].take().expect("the client has a call"), done.at);
+        if let Handled::Repeat = (self.done)(&request.0, done)? {
+            self.rejected.push(request);
+            self.resume_at = Some(at + BACKOFF);
+        }
+        Ok(())
+    }
+}
+
 /// Logs in again during a check, when a server has rejected the token.
 pub trait Login {
     /// Whether a new login may cure the error with this gRPC status message. The call is then sent again.
@@ -154,4 +248,22 @@ pub trait Login {
 
     /// Reports that a call has succeeded.
     fn accepted(&self);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejected_request_is_repeated_after_a_backoff() {
+        let (start, mut message) = (Instant::now(), Vec::new());
+        let repeat = |(): &(), _: CallResult<'_>| Ok(Handled::Repeat);
+        let mut calls = Each::new(2, Method::Put, [((), vec![7])].into_iter(), repeat);
+        assert!(matches!(calls.next(0, start, &mut Vec::new()), Ok(NextCall::Call(_))));
+        calls.done(CallResult { client: 0, sent: start, at: start, response: Ok(&[]) }).unwrap();
+        assert!(matches!(calls.next(0, start, &mut message), Ok(NextCall::At(_))));
+        assert!(matches!(calls.next(0, start + BACKOFF, &mut message), Ok(NextCall::Call(_))));
+        assert_eq!(message, [7]);
+        assert!(matches!(calls.next(1, start + BACKOFF, &mut Vec::new()), Ok(NextCall::End)));
+    }
 }

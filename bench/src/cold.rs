@@ -11,9 +11,10 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use server_base::prefix::end_of;
 
-use crate::calls::{BACKOFF, CallResult, CallSource, NextCall, drive};
+use crate::calls::{BACKOFF, CallResult, CallSource, Handled, NextCall, call_each, drive};
 use crate::client::{Client, Method, Servers, Target, call_unary, log_in};
 use crate::error::{Error, Result};
+use crate::load::job::values::Values;
 use crate::load::response;
 use crate::measure::{Latencies, Stop, Table, median, parse_duration, print_line, units};
 
@@ -21,8 +22,6 @@ const PREFIX: &str = "graven-bench/cold/";
 const HOT_KEY: &str = "graven-bench/hot";
 const PAGE_KEYS: u64 = 500;
 const HOT_PAUSE: Duration = Duration::from_millis(2);
-/// Values are cut from this many random bytes, too many for a server's dictionary.
-const NOISE_BYTES: usize = 32 << 20;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
@@ -61,8 +60,19 @@ enum Load {
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let (stop, mut target) = (Stop::listen()?, arguments.servers.target()?);
     log_in(&mut target, arguments.servers.credentials()?.as_ref())?;
-    let (mut client, mut calls) = (Client::connect(&target, 1)?, ColdCalls::new(arguments));
-    calls.fill(&mut client, &stop)?;
+    let (mut client, mut random) = (Client::connect(&target, 1)?, ChaCha8Rng::seed_from_u64(1));
+    fill(arguments, &mut client, &mut random, &stop)?;
+    let (sent, now) = (vec![0; arguments.clients.into()], Instant::now());
+    let mut calls = ColdCalls {
+        arguments,
+        random,
+        load: Load::List,
+        end: now,
+        sent,
+        next_page: 0,
+        resume_at: now,
+        keys: 0,
+    };
     let mut table = Table::labeled(1, ["load", "keys/s", "p99 of a hot get", "p99 of a hot put"]);
     for &load in &arguments.loads {
         let rounds = (0..arguments.rounds).map(|_| calls.measure(load, &mut client, &target, &stop));
@@ -93,13 +103,34 @@ fn accepted<'a>(done: &CallResult<'a>) -> Result<Option<&'a [u8]>> {
     }
 }
 
+fn put(arguments: &Arguments, number: u64, random: &mut ChaCha8Rng, prev_kv: bool) -> Vec<u8> {
+    let (key, mut value) = (key(number), vec![0; arguments.value_size as usize]);
+    Values::OF_CLUSTERS.fill(&key, random.random(), &mut value);
+    PutRequest { key, value: value.into(), prev_kv, ..Default::default() }.encode_to_vec()
+}
+
+fn fill(arguments: &Arguments, client: &mut Client, random: &mut ChaCha8Rng, stop: &Stop) -> Result<()> {
+    let wanted = arguments.key_space;
+    let count = RangeRequest { key: key(0), range_end: key(wanted), count_only: true, ..Default::default() };
+    let found = call_unary::<RangeResponse>(client, 0, Method::Range, &count)
+        .map_err(|why| Error::Wrong(format!("cannot count the keys: {why}")))?;
+    if found.count.unsigned_abs() >= wanted {
+        return Ok(());
+    }
+    let mut numbers = Vec::from_iter(0..wanted);
+    numbers.shuffle(random);
+    let puts = numbers.into_iter().map(|number| ((), put(arguments, number, random, false)));
+    call_each(client, arguments.clients.into(), stop, Method::Put, puts, |(), done| {
+        Ok(accepted(&done)?.map_or(Handled::Repeat, |_| Handled::Done))
+    })
+}
+
 struct ColdCalls<'a> {
     arguments: &'a Arguments,
     random: ChaCha8Rng,
-    noise: bytes::Bytes,
-    /// The load and its end; `None` while the keys are put for the first time.
-    round: Option<(Load, Instant)>,
-    unwritten: Vec<u64>,
+    /// That of the current round, and its end.
+    load: Load,
+    end: Instant,
     /// By client: the key of its call.
     sent: Vec<u64>,
     next_page: u64,
@@ -107,44 +138,11 @@ struct ColdCalls<'a> {
     keys: u64,
 }
 
-impl<'a> ColdCalls<'a> {
-    fn new(arguments: &'a Arguments) -> Self {
-        let (mut random, mut noise) = (ChaCha8Rng::seed_from_u64(1), vec![0_u8; NOISE_BYTES]);
-        random.fill(&mut noise[..]);
-        ColdCalls {
-            arguments,
-            random,
-            noise: noise.into(),
-            round: None,
-            unwritten: Vec::new(),
-            sent: vec![0; arguments.clients.into()],
-            next_page: 0,
-            resume_at: Instant::now(),
-            keys: 0,
-        }
-    }
-
-    fn fill(&mut self, client: &mut Client, stop: &Stop) -> Result<()> {
-        let wanted = self.arguments.key_space;
-        let count =
-            RangeRequest { key: key(0), range_end: key(wanted), count_only: true, ..Default::default() };
-        let found = call_unary::<RangeResponse>(client, 0, Method::Range, &count)
-            .map_err(|why| Error::Wrong(format!("cannot count the keys: {why}")))?;
-        if found.count.unsigned_abs() < wanted {
-            self.unwritten = (0..wanted).collect();
-            self.unwritten.shuffle(&mut self.random);
-        }
-        while !self.unwritten.is_empty() {
-            drive(client, self.sent.len(), stop, None, self)?;
-        }
-        Ok(())
-    }
-
+impl ColdCalls<'_> {
     /// Returns the keys per second, and the p99 of the hot get and put in microseconds.
     fn measure(&mut self, load: Load, client: &mut Client, target: &Target, stop: &Stop) -> Result<[f64; 3]> {
         let (started, has_ended) = (Instant::now(), &AtomicBool::new(false));
-        self.round = Some((load, started + self.arguments.duration));
-        self.keys = 0;
+        (self.load, self.end, self.keys) = (load, started + self.arguments.duration, 0);
         std::thread::scope(|scope| {
             let hot = [Method::Range, Method::Put].map(|method| {
                 scope.spawn(move || -> Result<f64> {
@@ -169,29 +167,22 @@ impl CallSource for ColdCalls<'_> {
         if now < self.resume_at {
             return Ok(NextCall::At(self.resume_at));
         }
-        let number = match self.round {
-            None => self.unwritten.pop(),
-            Some((_, end)) if now >= end => None,
-            Some((Load::List, _)) => Some(self.next_page),
-            Some(_) => Some(self.random.random_range(0..self.arguments.key_space)),
-        };
-        let Some(number) = number else { return Ok(NextCall::End) };
+        if now >= self.end {
+            return Ok(NextCall::End);
+        }
+        let space = self.arguments.key_space;
+        let number =
+            if self.load == Load::List { self.next_page } else { self.random.random_range(0..space) };
         self.sent[client] = number;
         let mut range = RangeRequest { key: key(number), ..Default::default() };
-        match self.round {
-            Some((Load::Get, _)) => {}
-            Some((Load::List, _)) => {
-                range.range_end = end_of(PREFIX.as_bytes()).into();
-                range.limit = PAGE_KEYS.cast_signed();
-                self.next_page =
-                    if number + PAGE_KEYS < self.arguments.key_space { number + PAGE_KEYS } else { 0 };
+        match self.load {
+            Load::Get => {}
+            Load::List => {
+                (range.range_end, range.limit) = (end_of(PREFIX.as_bytes()).into(), PAGE_KEYS.cast_signed());
+                self.next_page = if number + PAGE_KEYS < space { number + PAGE_KEYS } else { 0 };
             }
-            Some((Load::Put, _)) | None => {
-                let bytes = self.arguments.value_size as usize;
-                let start = self.random.random_range(0..NOISE_BYTES - bytes);
-                let (value, prev_kv) = (self.noise.slice(start..start + bytes), self.round.is_some());
-                *message =
-                    PutRequest { key: range.key, value, prev_kv, ..Default::default() }.encode_to_vec();
+            Load::Put => {
+                *message = put(self.arguments, number, &mut self.random, true);
                 return Ok(NextCall::Call(Method::Put));
             }
         }
@@ -201,17 +192,14 @@ impl CallSource for ColdCalls<'_> {
 
     fn done(&mut self, done: CallResult<'_>) -> Result<()> {
         let number = self.sent[done.client];
-        match (accepted(&done)?, self.round) {
-            (None, round) => {
-                self.resume_at = done.at + BACKOFF;
-                self.unwritten.extend(round.is_none().then_some(number));
-            }
-            (Some(message), Some((Load::List | Load::Get, _))) => {
-                let range = response::range(message).ok().filter(|range| key(number) == range.first);
+        match accepted(&done)? {
+            None => self.resume_at = done.at + BACKOFF,
+            Some(_) if self.load == Load::Put => self.keys += 1,
+            Some(message) => {
+                let range = response::range(message).ok().filter(|range| key(number) == range.first.key);
                 self.keys +=
                     range.ok_or_else(|| Error::Wrong(format!("a read did not return key {number}")))?.kvs;
             }
-            (Some(_), _) => self.keys += 1,
         }
         Ok(())
     }

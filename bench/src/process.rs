@@ -7,6 +7,9 @@ use std::path::PathBuf;
 use base::host::{self, Io, Stat, Status, TcpNetEntries, TcpState};
 use rustix::process::Pid;
 
+use crate::error::{Error, Result};
+use crate::measure::note;
+
 /// The resource usage of a process, or the sum over several.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Usage {
@@ -67,7 +70,7 @@ pub(crate) fn members(group: Pid) -> Vec<u32> {
 
 /// The TCP ports on which a process listens. `None` if it cannot be inspected, or if it is in another network
 /// namespace, where port numbers differ.
-pub(crate) fn listening_ports(pid: u32) -> Option<Vec<u16>> {
+fn listening_ports(pid: u32) -> Option<Vec<u16>> {
     let network = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/net")).ok();
     if network(&pid.to_string())? != network("self")? {
         return None;
@@ -94,6 +97,75 @@ fn stat(pid: u32) -> Option<Stat> {
 /// The bytes that a process has written to storage. It works until the process is reaped.
 pub(crate) fn written(pid: u32) -> Option<u64> {
     host::read::<Io>(format!("/proc/{pid}/io")).map(|io| io.write_bytes)
+}
+
+/// The server's process, from `--pid`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Process {
+    pid: u32,
+}
+
+impl Process {
+    /// Fails with [`Error::Usage`] if the process does not exist or cannot be inspected.
+    pub(crate) fn find(pid: u32) -> Result<Process> {
+        let problem = format!("--pid {pid}: there is no such process here; it must run on this machine");
+        usage(pid).map(|_| Process { pid }).ok_or(Error::Usage(problem))
+    }
+
+    /// Checks that the process can be the server, because `pidof` may have returned another one. Fails with
+    /// [`Error::Usage`] if it listens on no port. A different port is only a warning, because there may be a proxy.
+    pub(crate) fn check_listens(self, ports: &[u16]) -> Result<()> {
+        let Some(own) = listening_ports(self.pid) else { return Ok(()) };
+        if ports.iter().any(|port| own.contains(port)) {
+            return Ok(());
+        }
+        let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
+        let (pid, ports) = (self.pid, ports.join(" or "));
+        if own.is_empty() {
+            return Err(Error::Usage(format!(
+                "--pid {pid}: this process does not listen on port {ports} or any other port; give the process of \
+                 the server under test"
+            )));
+        }
+        note(format_args!("process {pid} does not listen on port {ports}: is it the server under test?"));
+        Ok(())
+    }
+}
+
+/// The resource usage of a process during the measurement.
+pub(crate) struct ProcessMonitor {
+    process: Process,
+    is_measuring: bool,
+    /// The usage at the start of the measurement.
+    pub(crate) before: Usage,
+    /// The latest sample. It is kept after the process exits.
+    pub(crate) last: Usage,
+    pub(crate) peak_rss_anon_bytes: u64,
+}
+
+impl ProcessMonitor {
+    /// Takes the first sample, just before the warm-up or the measurement. `None` if the process has exited.
+    pub(crate) fn new(process: Process, is_measuring: bool) -> Option<ProcessMonitor> {
+        let before = usage(process.pid)?;
+        let peak_rss_anon_bytes = before.rss_anon_bytes;
+        Some(ProcessMonitor { process, is_measuring, before, last: before, peak_rss_anon_bytes })
+    }
+
+    /// Takes a sample. `is_measuring` is true after the warm-up.
+    pub(crate) fn sample(&mut self, is_measuring: bool) {
+        if let Some(usage) = usage(self.process.pid) {
+            self.record(usage, is_measuring);
+        }
+    }
+
+    fn record(&mut self, usage: Usage, is_measuring: bool) {
+        if !self.is_measuring {
+            self.before = usage;
+            self.is_measuring = is_measuring;
+        }
+        self.last = usage;
+        self.peak_rss_anon_bytes = self.peak_rss_anon_bytes.max(usage.rss_anon_bytes);
+    }
 }
 
 #[cfg(test)]
@@ -172,5 +244,21 @@ mod tests {
         shell.wait().unwrap();
         assert!(pids.contains(&shell.id()), "{pids:?}");
         assert!(usage.cpu_seconds > 0.0 && usage.rss_anon_bytes > 4096, "{usage:?}");
+    }
+
+    /// The baseline is the first sample after the warm-up or, without a warm-up, the sample before the first request.
+    #[test]
+    fn measurement_starts_after_the_warm_up() {
+        let at = |cpu_seconds| Usage { cpu_seconds, rss_anon_bytes: 5, ..Usage::default() };
+        for (warm, expected) in [(true, [3.0, 9.0]), (false, [0.0, 9.0])] {
+            let process = Process { pid: 0 };
+            let before = at(0.0);
+            let mut monitor =
+                ProcessMonitor { process, is_measuring: !warm, before, last: before, peak_rss_anon_bytes: 5 };
+            for (cpu_seconds, is_measuring) in [(1.0, !warm), (2.0, !warm), (3.0, true), (9.0, true)] {
+                monitor.record(at(cpu_seconds), is_measuring);
+            }
+            assert_eq!([monitor.before.cpu_seconds, monitor.last.cpu_seconds], expected, "warm-up: {warm}");
+        }
     }
 }

@@ -4,11 +4,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use clap::Parser;
-
 use crate::error::{Error, Result};
-use crate::load::{self, Ending, Kind, LoadArguments, Plan, Process};
+use crate::load::{self, Ending, Kind, Load, NoArguments, Plan};
 use crate::measure::{Latencies, Progress, Stop};
+use crate::process::Process;
 
 /// A closed loop of puts.
 #[derive(Clone, Copy, Debug)]
@@ -40,13 +39,6 @@ pub struct PutFigures {
     pub client_cpu_us: f64,
     /// CPU time of the server's process per put, in microseconds.
     pub server_cpu_us: f64,
-}
-
-/// Parses only the load's flags, to get the defaults of `graven-bench put`.
-#[derive(Parser)]
-struct CommandLine {
-    #[command(flatten)]
-    load: LoadArguments,
 }
 
 impl PutLoad {
@@ -92,8 +84,7 @@ impl PutLoad {
 
 /// The plan of `graven-bench put` with these arguments.
 pub(crate) fn plan(arguments: &[&str]) -> Result<Plan> {
-    let line = CommandLine::try_parse_from([&["put"], arguments].concat());
-    Plan::new(Kind::Put, &line.map_err(|error| Error::Usage(error.to_string()))?.load)
+    Plan::new(Kind::Put, &Load::<NoArguments>::parse(arguments.iter().copied())?.shared)
 }
 
 #[cfg(test)]

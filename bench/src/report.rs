@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::compare::runs::Runs;
-use crate::document::{Document, FORMAT, VERSION, write_files, write_log};
+use crate::document::{Document, write_files, write_log};
 use crate::error::{Error, Result};
 use crate::measure::report::{Curve, Figure, Page, Percentiles, Section, Verdict};
 use crate::measure::{
-    Format, Latencies, SavedReport, Tone, check_outputs_beside, print_line, read_text, write_output,
+    Latencies, SavedReport, Tone, check_outputs_beside, print_line, read_text, write_output,
 };
 use crate::{compare, load, ssd};
 
@@ -73,7 +73,7 @@ fn read(path: &Path) -> Result<SavedReport> {
         let what = "is a report of `storage`, which cannot be shown again";
         return Err(Error::Usage(format!("{} {what}: {KNOWN_KINDS}", path.display())));
     }
-    Format { program: FORMAT, version: VERSION }.head(path, text)
+    ssd::report::FORMAT.head(path, text)
 }
 
 fn show(document: &impl Document, arguments: &Arguments) -> Result<()> {

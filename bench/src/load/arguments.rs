@@ -3,15 +3,18 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use clap::Args;
+use clap::{Args, FromArgMatches};
+use server_base::prefix;
 
 use super::distribution::Distribution;
 use super::embedded::EngineArguments;
+use super::job::ReadOptions;
+use super::job::values::ValueSizes;
 use super::keys::KeyFormat;
+use super::plan::{Kind, usage};
 use super::schedule::{Part, parse_time};
-use super::values::ValueSizes;
-use super::workload::ReadOptions;
 use crate::client::Servers;
+use crate::error::{Error, Result};
 use crate::measure::{self, parse_duration, parse_duration_or_zero};
 
 /// The flags of one load, followed by the shared ones.
@@ -21,6 +24,15 @@ pub(crate) struct Load<T: Args> {
     pub(crate) own: T,
     #[command(flatten)]
     pub(crate) shared: LoadArguments,
+}
+
+impl<T: Args> Load<T> {
+    /// `words` are those after the name of the command.
+    pub(crate) fn parse<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<Load<T>> {
+        let command = Load::<T>::augment_args(clap::Command::new("load").no_binary_name(true));
+        let load = command.try_get_matches_from(words).and_then(|matches| Load::from_arg_matches(&matches));
+        load.map_err(|error| Error::Usage(error.to_string()))
+    }
 }
 
 /// For a load without flags of its own.
@@ -71,6 +83,46 @@ pub(crate) struct MixedArguments {
     pub(crate) reads: f64,
     #[command(flatten)]
     pub(crate) range: RangeArguments,
+}
+
+pub(crate) fn range_options(arguments: &RangeArguments) -> Result<ReadOptions> {
+    let fixed = arguments.key.as_ref().map(|key| {
+        let key = key.as_bytes().to_vec();
+        let end = match &arguments.range_end {
+            Some(end) => end.as_bytes().to_vec(),
+            None if arguments.prefix => prefix::end_of(&key),
+            None => Vec::new(),
+        };
+        (key, end)
+    });
+    match &fixed {
+        Some((key, _)) if key.is_empty() && !arguments.prefix => {
+            return usage("an empty KEY needs --prefix, and then selects all keys");
+        }
+        Some((key, end)) if !end.is_empty() && *end != [0] && end <= key => {
+            return usage("the range ends before it begins: give KEY and then a larger RANGE_END");
+        }
+        _ => {}
+    }
+    // The key `\0` is the smallest valid key.
+    let fixed = fixed.map(|(key, end)| if key.is_empty() { (vec![0], end) } else { (key, end) });
+    Ok(ReadOptions { fixed, ..arguments.read_flags.clone() })
+}
+
+impl Kind {
+    pub(crate) fn mixed(own: &MixedArguments) -> Result<Kind> {
+        Ok(Kind::Mixed { reads: own.reads / 100.0, options: range_options(&own.range)? })
+    }
+
+    pub(crate) fn txn_mixed(own: &TxnMixedArguments) -> Result<Kind> {
+        let MixedArguments { reads, range } = &own.mixed;
+        let options = if own.list || range.key.as_ref().map_or(range.read_flags.limit > 0, String::is_empty) {
+            ReadOptions { fixed: Some((vec![0], vec![0])), ..range.read_flags.clone() }
+        } else {
+            range_options(range)?
+        };
+        Ok(Kind::TxnMixed { operations: own.txn.operations, reads: reads / 100.0, options })
+    }
 }
 
 /// The flags that all loads share.
@@ -175,10 +227,7 @@ pub(crate) struct Files {
 
 impl Files {
     /// Checks before the measurement that the files are writable, and that none is one of `inputs`.
-    pub(super) fn check_beside<'a>(
-        &'a self,
-        inputs: impl IntoIterator<Item = &'a Path>,
-    ) -> measure::Result<()> {
+    pub(super) fn check_beside<'a>(&'a self, inputs: impl IntoIterator<Item = &'a Path>) -> Result<()> {
         let outputs = [("--json", &self.json), ("--html", &self.html), ("--hdr", &self.hdr)];
         measure::check_outputs_beside(inputs, outputs.map(|(option, path)| (option, path.as_deref())))
     }

@@ -1,5 +1,6 @@
 //! The results of a load as JSON. The table and the HTML page are rendered from it.
 
+use std::borrow::Cow;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -8,9 +9,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use super::driver::Ending;
 use super::embedded::EngineResults;
 use super::limit::{Cause, Limit, ThreadUsage};
-use super::plan::{End, Kind, Pace, Plan};
-use super::process::ProcessMonitor;
-use super::schedule::Part;
+use super::plan::{Kind, Plan};
+use super::schedule::{End, Pace, Part};
 use super::search::Search;
 use super::stats::{EMPTY_READS, Stats};
 use crate::activity::{Activity, ActivityMeter, Stages};
@@ -18,6 +18,8 @@ use crate::client::Target;
 use crate::document::{FORMAT, VERSION};
 use crate::measure::machine::Machine;
 use crate::measure::{Latencies, Summary, Timeline, units};
+use crate::process::ProcessMonitor;
+use crate::runner::counters::{Counters, ratio};
 use crate::runner::series::{Point, Trend};
 
 pub(crate) const KIND: &str = "load";
@@ -148,7 +150,7 @@ impl Settings {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Results {
     /// From the start of the measurement to the last response.
     pub(crate) seconds: f64,
@@ -190,24 +192,28 @@ pub(crate) struct Results {
 }
 
 impl Results {
-    /// The completed requests over time, without an incomplete last second. Older documents have none.
-    pub(super) fn rates(&self) -> Vec<Point> {
-        let point = |(second, count): (usize, &u64)| Point {
+    /// That of a cluster has only the calls, and no incomplete last second. Older documents have none.
+    fn series(&self) -> Cow<'_, [Counters]> {
+        let sample = |(second, calls): (usize, &u64)| Counters {
             start: second as f64,
             seconds: 1.0,
-            rate: *count as f64,
+            calls: *calls as f64,
+            ..Counters::default()
         };
         match &self.engine {
-            Some(engine) => Point::of(&engine.series, |it| it.calls),
-            None => self.completed.iter().enumerate().take(self.seconds as usize).map(point).collect(),
+            Some(engine) => Cow::from(&engine.series),
+            None => self.completed.iter().enumerate().take(self.seconds as usize).map(sample).collect(),
         }
     }
 
+    /// The completed requests over time.
+    pub(super) fn rates(&self) -> Vec<Point> {
+        Point::of(&self.series(), |it| it.calls)
+    }
+
     pub(super) fn find_trend(&mut self) {
-        self.trend = match &self.engine {
-            Some(engine) => Some(Trend::of_stores(&engine.series, |it| it.calls, 1)),
-            None => (!self.completed.is_empty()).then(|| Trend::of(&self.rates())),
-        };
+        let has_series = self.engine.is_some() || !self.completed.is_empty();
+        self.trend = has_series.then(|| Trend::of_stores(&self.series(), |it| it.calls, 1));
     }
 
     /// Whether there are several primary kinds and their counts add up to `requests`.
@@ -310,7 +316,6 @@ impl Document {
         ending: Ending,
         stats: &Stats,
         cpu: Duration,
-        process: Option<ProcessResults>,
     ) -> Document {
         let seconds = stats.duration.as_secs_f64();
         let part_seconds = |kind: &str| match &plan.kind {
@@ -325,12 +330,20 @@ impl Document {
             Pace::Closed => (None, false),
             Pace::Open { per_second, is_fixed } => (Some(per_second), is_fixed),
         };
-        let (total, duration) = match plan.end {
-            End::Total(total) => {
-                (Some(total), plan.job.as_ref().and_then(|job| job.max_time).map(|time| time.as_secs_f64()))
-            }
-            End::After(duration) => (None, Some(duration.as_secs_f64())),
+        let is_shown = |at: usize, name: &str| match (&plan.kind, &plan.job) {
+            (Kind::Ycsb { .. }, Some(job)) => job.shares[at] > 0.0,
+            _ => !name.is_empty(),
         };
+        let kinds = stats.kinds().enumerate().filter(|(at, (name, _))| is_shown(*at, name));
+        let kinds = kinds.map(|(at, (name, timeline))| KindResults {
+            name: name.to_owned(),
+            aside: stats.secondary.contains(&at),
+            seconds: stats.setup_duration(name).map(|duration| duration.as_secs_f64()),
+            part_seconds: part_seconds(name),
+            timeline: timeline.clone(),
+        });
+        let count = |what: &str, count: &u64| Count { what: what.to_owned(), count: *count };
+        let counts = stats.counts.iter().filter(|(_, count)| **count > 0);
         Document {
             format: FORMAT.to_owned(),
             version: VERSION,
@@ -349,8 +362,8 @@ impl Document {
                 rate,
                 fixed,
                 warm_up_seconds: plan.warm_up.as_secs_f64(),
-                total,
-                duration_seconds: duration,
+                total: if let End::Total(total) = plan.end { Some(total) } else { None },
+                duration_seconds: plan.max_time().map(|time| time.as_secs_f64()),
                 key_space: plan.key_space,
                 key_bytes: plan.key_bytes(),
                 distribution: format!("{:?}", plan.distribution).to_lowercase(),
@@ -367,52 +380,27 @@ impl Document {
             results: Results {
                 seconds,
                 requests,
-                per_second: if primary_seconds > 0.0 { requests as f64 / primary_seconds } else { 0.0 },
+                per_second: ratio(requests as f64, primary_seconds),
                 latency: stats.latencies(),
-                kinds: stats
-                    .kinds()
-                    .enumerate()
-                    .filter(|(at, _)| plan.job.as_ref().is_none_or(|job| job.shares[*at] > 0.0))
-                    .map(|(at, (name, timeline))| KindResults {
-                        name: name.to_owned(),
-                        aside: stats.secondary.contains(&at),
-                        seconds: stats.setup_duration(name).map(|duration| duration.as_secs_f64()),
-                        part_seconds: part_seconds(name),
-                        timeline: timeline.clone(),
-                    })
-                    .collect(),
-                failures: stats
-                    .failures()
-                    .iter()
-                    .map(|(what, count)| Count { what: what.clone(), count: *count })
-                    .collect(),
+                kinds: kinds.collect(),
+                failures: stats.failures().iter().map(|(what, number)| count(what, number)).collect(),
                 wrong: stats.wrong,
                 lost_connections: stats.lost_connections,
                 client_cpu_us: cpu.as_secs_f64() * 1e6 / completed as f64,
-                process,
-                counts: stats
-                    .counts
-                    .iter()
-                    .filter(|(_, count)| **count > 0)
-                    .map(|(what, count)| Count { what: (*what).to_owned(), count: *count })
-                    .collect(),
+                counts: counts.map(|(what, number)| count(what, number)).collect(),
                 streamed: stats.streamed,
-                verified: None,
-                stages: None,
-                member: None,
                 generator: Some(stats.usage),
-                limit: None,
                 completed: stats.completed.clone(),
-                engine: None,
-                trend: None,
+                ..Results::default()
             },
         }
     }
 
-    /// Adds what the member did since `meter` started, and names the limit.
+    /// Adds what the member did since `meter` started, names the limit, and finds the falls and the steady state.
     pub(crate) fn explain(&mut self, meter: Option<ActivityMeter>) {
         (self.results.member, self.results.stages) = meter.map(ActivityMeter::finish).unwrap_or_default();
         self.results.limit = (self.results.requests > 0).then(|| Limit::of(self));
+        self.results.find_trend();
     }
 
     pub(crate) fn summary(&self) -> Summary {
@@ -434,8 +422,9 @@ impl Document {
         let Results { requests, wrong, lost_connections, verified, .. } = &self.results;
         match &self.ending {
             Ending::Lost(why) => Some(format!("the load ended early: {why}; the results are partial")),
-            _ if verified.is_some_and(|verified| !verified.is_consistent()) => {
-                let Verified { committed, unknown, found } = verified.expect("checked by the match guard");
+            _ if let Some(Verified { committed, unknown, found }) =
+                verified.filter(|it| !it.is_consistent()) =>
+            {
                 let unknown = if unknown > 0 {
                     format!(" ({unknown} more have an unknown outcome)")
                 } else {

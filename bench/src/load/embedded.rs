@@ -10,7 +10,7 @@ use super::document::{Document, Ending};
 use super::job::Job;
 use super::job::store::{Store, StoreCaller, failed};
 use super::limit::Limit;
-use super::plan::{End, Plan};
+use super::plan::Plan;
 use super::schedule::{self, RngPurpose};
 use super::stats::Stats;
 use crate::error::{Error, Result};
@@ -18,7 +18,7 @@ use crate::measure::units::{bytes, number, rounded};
 use crate::measure::{Setup, SpaceNeed, Storage, parse_bytes, printable};
 use crate::runner::counters::{Counters, memory_bytes, ratio};
 use crate::runner::limit::{Ceilings, Evidence, Work, fullest_stage};
-use crate::runner::{self, CATCH_UP_TIMEOUT, Callers, MAX_THREADS, Runner, Schedule};
+use crate::runner::{self, Callers, MAX_THREADS, Runner, Schedule};
 
 /// The default of `--clients` with `--rate`.
 pub(super) const OPEN_CLIENTS: usize = 64;
@@ -174,15 +174,7 @@ impl Session {
 
     /// After Ctrl-C, the document has the results so far.
     pub(super) fn measure(&mut self, stage: &str, plan: &Plan) -> Result<Document> {
-        let job = plan.job.as_ref().expect("a plan for the engine has a job");
-        let mut schedule = match plan.end {
-            End::Total(calls) => {
-                Schedule { calls, ..job.max_time.map_or(Schedule::UNBOUNDED, Schedule::lasting) }
-            }
-            End::After(time) => Schedule::lasting(time),
-        };
-        schedule.warm_up = plan.warm_up;
-        schedule.arrivals = schedule::arrivals(plan.pace, plan.seed, 1, 0);
+        let (job, mut schedule) = (&plan.job(), plan.schedule(0, 1));
         schedule.written_bytes = self.max_written_bytes.saturating_sub(self.runner.machine.written_bytes());
         self.runner.progress.stage(stage);
         let started = SystemTime::now() + plan.warm_up;
@@ -196,14 +188,9 @@ impl Session {
 
         let (total, runnable_share) = (measured.total(), measured.runnable_share());
         let mut stats = Stats::of(job.names, measured.timelines, measured.duration);
-        if measured.unsent > 0 {
-            let text = format!(
-                "never sent: no client became free within {CATCH_UP_TIMEOUT:?} after the end of the load"
-            );
-            stats.add_failures(&text, measured.unsent);
-        }
+        stats.add_unsent(measured.unsent);
         let (version, cpu) = (env!("CARGO_PKG_VERSION"), Duration::from_secs_f64(total.cpu_seconds));
-        let mut document = Document::new(plan, version.to_owned(), started, ending, &stats, cpu, None);
+        let mut document = Document::new(plan, version.to_owned(), started, ending, &stats, cpu);
         document.server.endpoints.clear();
         document.server.name = Some(format!("the engine of Graven {version}"));
         (document.load.threads, document.load.connections, document.results.generator) =
@@ -234,7 +221,7 @@ impl Session {
         let evidence = Evidence { work: Work::Mixed, total: &total, runnable_share, ceilings, resources };
         document.results.limit =
             (document.results.requests > 0).then(|| Limit::of_engine(&document, &evidence));
-        document.results.find_trend();
+        document.explain(None);
         Ok(document)
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::document::{Count, Document, Ending, Settings};
 use super::limit::Limit;
 use super::schedule::Part;
-use super::stats::add_at;
+use super::stats;
 use crate::error::{Error, Result};
 use crate::measure::units;
 
@@ -104,7 +104,7 @@ fn add(mut whole: Document, part: Document) -> Document {
     sum.lost_connections += more.lost_connections;
     sum.process = sum.process.or(more.process);
     sum.generator = sum.generator.zip(more.generator).map(|(one, other)| one.busier(other));
-    more.completed.iter().enumerate().for_each(|(second, count)| add_at(&mut sum.completed, second, *count));
+    stats::add_counts(&mut sum.completed, &more.completed);
     sum.latency.merge(&more.latency);
     sum.kinds.iter_mut().zip(&more.kinds).for_each(|(mine, theirs)| mine.timeline.merge(&theirs.timeline));
     add_counts(&mut sum.failures, more.failures);

@@ -139,16 +139,10 @@ impl Choice {
 }
 
 impl Keys {
-    /// Keys are numbered from 0 to `space - 1`. `counter` is the position of the sequential distribution.
-    pub(crate) fn new(
-        key_format: KeyFormat,
-        size: usize,
-        space: u64,
-        distribution: Distribution,
-        counter: &Arc<AtomicU64>,
-    ) -> Keys {
+    /// Keys are numbered from 0 to `space - 1`. Clones share the position of the sequential distribution.
+    pub(crate) fn new(key_format: KeyFormat, size: usize, space: u64, distribution: Distribution) -> Keys {
         let choice = match distribution {
-            Distribution::Sequential => Choice::Sequential(counter.clone()),
+            Distribution::Sequential => Choice::Sequential(Arc::default()),
             Distribution::Uniform => Choice::Uniform,
             Distribution::Zipf => Choice::Zipf { zipf: Zipf::new(space), stride: stride(space) },
             Distribution::Latest => Choice::Latest(Zipf::new(space)),
@@ -170,13 +164,6 @@ impl Keys {
                 *zipf = Zipf::new(count);
             }
         }
-    }
-
-    /// The size of the last key of the key space.
-    pub(super) fn bytes(&self) -> usize {
-        let mut key = Vec::new();
-        self.write(self.space - 1, &mut key);
-        key.len()
     }
 
     /// Leaves out the sequential keys of the other parts.
@@ -214,19 +201,15 @@ impl Keys {
         }
     }
 
-    /// The next key number, wrapping around at the end.
-    pub(crate) fn after(&self, number: u64) -> u64 {
-        (number + 1) % self.space
-    }
-
     /// Replaces the contents of `into` with key `number`.
     pub(crate) fn write(&self, number: u64, into: &mut Vec<u8>) {
-        self.write_any(number % self.space, into);
+        self.key_format.write(number, self.size, into);
     }
 
-    /// The same without wrapping around at the end of the key space.
-    pub(super) fn write_any(&self, number: u64, into: &mut Vec<u8>) {
-        self.key_format.write(number, self.size, into);
+    pub(super) fn key(&self, number: u64) -> Vec<u8> {
+        let mut key = Vec::new();
+        self.write(number, &mut key);
+        key
     }
 }
 
@@ -254,17 +237,16 @@ mod tests {
         let seed = 11;
         println!("seed {seed}");
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let keys = Keys::new(KeyFormat::Plain, 16, space, distribution, &Arc::default());
+        let keys = Keys::new(KeyFormat::Plain, 16, space, distribution);
         (0..count).map(|_| keys.number(&mut random)).collect()
     }
 
     #[test]
     fn sequential_keys_wrap_and_share_a_counter() {
         assert_eq!(numbers(Distribution::Sequential, 3, 7), [0, 1, 2, 0, 1, 2, 0]);
-        let counter = Arc::default();
         let mut random = ChaCha8Rng::seed_from_u64(0);
-        let make = || Keys::new(KeyFormat::Plain, 16, 10, Distribution::Sequential, &counter);
-        let (one, other) = (make(), make());
+        let one = Keys::new(KeyFormat::Plain, 16, 10, Distribution::Sequential);
+        let other = one.clone();
         assert_eq!([one.number(&mut random), other.number(&mut random), one.number(&mut random)], [0, 1, 2]);
     }
 

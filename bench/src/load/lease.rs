@@ -14,10 +14,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use clap::Args;
 
-use super::response::{self, Field, Fields, Malformed};
-use super::scenario::{FinishedOp, OpResult, Scenario};
+use super::encode;
+use super::job::Source;
+use super::plan::Plan;
+use super::response::{self, Field, Fields, Violation, check_read, check_write};
+use super::scenario::{Log, OpResult, Problem, Reply, STREAM_TAG, Scenario, Step, Turn};
 use super::stats::Stats;
-use super::workload::{MALFORMED, NO_REVISION, RequestSource, Violation, check_write, encode};
 use crate::client::{Client, Event, Events, Failure, Method, Outcome, StreamId};
 
 /// Lease grants, keep-alives and revokes.
@@ -61,19 +63,30 @@ const INDETERMINATE_CODES: [u32; 4] = [1, 2, 4, 14];
 
 pub(super) struct Leases {
     load: LeaseLoad,
-    source: RequestSource,
+    source: Source,
     /// The id of the most recently requested lease.
     next: i64,
     clients: Vec<ClientState>,
-    streams: Streams,
+    /// By connection.
+    streams: Vec<Stream>,
     /// Leases that may exist on the server although no client holds them.
     orphans: Vec<i64>,
     /// The highest revision received so far.
     max_revision: i64,
-    name: Vec<u8>,
+    key: Vec<u8>,
+    value: Vec<u8>,
     message: Vec<u8>,
 }
 
+/// The keep-alive stream of a connection, which is opened on first use.
+#[derive(Clone, Default)]
+struct Stream {
+    id: Option<StreamId>,
+    /// The clients that wait for a response, in request order.
+    waiting: VecDeque<usize>,
+}
+
+#[derive(Clone)]
 struct ClientState {
     lease: Option<Lease>,
     /// An index into [`KINDS`].
@@ -102,25 +115,18 @@ impl Lease {
 }
 
 impl Leases {
-    /// `connections` and `clients` are this thread's share.
-    pub(super) fn new(
-        load: LeaseLoad,
-        source: RequestSource,
-        connections: usize,
-        clients: usize,
-        thread: usize,
-    ) -> Leases {
-        let now = Instant::now();
-        let state = || ClientState { lease: None, kind: GRANT, id: 0, sent: now, max_revision: 0 };
+    pub(super) fn new(plan: &Plan, load: LeaseLoad, thread: usize, clients: usize) -> Leases {
+        let state = ClientState { lease: None, kind: GRANT, id: 0, sent: Instant::now(), max_revision: 0 };
         Leases {
             load,
-            source,
+            source: plan.source(thread),
             next: first_id(thread),
-            clients: (0..clients).map(|_| state()).collect(),
-            streams: Streams::new(connections),
+            clients: vec![state; clients],
+            streams: vec![Stream::default(); plan.share(thread, plan.connections)],
             orphans: Vec::new(),
             max_revision: 0,
-            name: Vec::new(),
+            key: Vec::new(),
+            value: Vec::new(),
             message: Vec::new(),
         }
     }
@@ -171,60 +177,61 @@ impl Leases {
                 *lease = None;
                 revision(response)
             }
-            _ => check_write(response::revision(response).map_err(|_| MALFORMED)?, max_revision),
+            _ => check_write(response::revision(response)?, max_revision),
         }
     }
 
     /// Checks a keep-alive response that has the right lease id.
-    fn kept_alive(&mut self, client: usize, granted: LeaseResponse, at: Instant) -> OpResult {
+    fn kept_alive(&mut self, client: usize, granted: &LeaseResponse, at: Instant) -> OpResult {
         let ClientState { sent, lease, .. } = &mut self.clients[client];
-        let Some(held) = lease else {
-            return OpResult::Wrong(
-                "wrong response: a keep-alive succeeded for a lease that the client does not hold",
-            );
-        };
+        let held = lease
+            .as_mut()
+            .ok_or("wrong response: a keep-alive succeeded for a lease that the client does not hold")?;
         if granted.ttl <= 0 {
-            let result = lease_not_found(held, at);
+            let problem = lease_not_found(held, at);
             // Revoke it at the end, in case it still exists.
             self.orphans.push(held.id);
             *lease = None;
-            return result;
+            return Err(problem);
         }
         if granted.ttl != held.ttl {
-            return OpResult::Wrong("wrong response: a keep-alive returned a different TTL than was granted");
+            return Err("wrong response: a keep-alive returned a different TTL than was granted".into());
         }
         held.renewed = *sent;
-        OpResult::Success(KEEP_ALIVE)
+        Ok(Step::Success(KEEP_ALIVE))
     }
 
-    fn failed(&mut self, client: usize, failure: &Failure, at: Instant) -> OpResult {
+    fn keep_alive(&mut self, grpc: &mut Client, connection: usize, client: usize) {
+        self.message.clear();
+        encode::number(1, self.clients[client].id.cast_unsigned(), &mut self.message);
+        let Stream { id, waiting } = &mut self.streams[connection];
+        let stream = *id.get_or_insert_with(|| grpc.open(connection, Method::LeaseKeepAlive, STREAM_TAG));
+        waiting.push_back(client);
+        grpc.send(stream, &self.message);
+    }
+
+    fn failed(&mut self, client: usize, failure: &Failure, at: Instant) -> Problem {
         let ClientState { kind, id, lease, .. } = &mut self.clients[client];
-        match (&lease, failure) {
-            (Some(held), Failure::Status { code: NOT_FOUND, .. }) => {
-                let result = lease_not_found(held, at);
-                *lease = None;
-                result
-            }
-            _ => {
-                let is_certain =
-                    matches!(failure, Failure::Status { code, .. } if !INDETERMINATE_CODES.contains(code));
-                // The lease may or may not exist now, so no later response about it can be judged.
-                if matches!(*kind, GRANT | REVOKE) && !is_certain {
-                    self.orphans.push(*id);
-                    *lease = None;
-                }
-                OpResult::Failed(failure.clone())
-            }
+        if let Some(held) = lease.take_if(|_| matches!(failure, Failure::Status { code: NOT_FOUND, .. })) {
+            return lease_not_found(&held, at);
         }
+        let is_certain =
+            matches!(failure, Failure::Status { code, .. } if !INDETERMINATE_CODES.contains(code));
+        // The lease may or may not exist now, so no later response about it can be judged.
+        if matches!(*kind, GRANT | REVOKE) && !is_certain {
+            self.orphans.push(*id);
+            *lease = None;
+        }
+        failure.into()
     }
 }
 
 /// A missing lease is a wrong response unless its TTL may have passed.
-fn lease_not_found(lease: &Lease, at: Instant) -> OpResult {
+fn lease_not_found(lease: &Lease, at: Instant) -> Problem {
     if lease.may_have_expired(at) {
-        OpResult::Failed(Failure::Status { code: NOT_FOUND, message: KEEP_ALIVE_TOO_LATE.to_owned() })
+        Problem::Failed(Failure::Status { code: NOT_FOUND, message: KEEP_ALIVE_TOO_LATE.to_owned() })
     } else {
-        OpResult::Wrong(EXPIRED_EARLY)
+        Problem::Wrong(EXPIRED_EARLY)
     }
 }
 
@@ -233,7 +240,7 @@ impl Scenario for Leases {
         if self.load.keys_per_lease > 0 { &KINDS } else { &KINDS[..PUT] }
     }
 
-    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
+    fn begin(&mut self, grpc: &mut Client, Turn { client, connection, .. }: Turn) {
         let now = Instant::now();
         let kind = self.choose(client, now);
         if kind == GRANT {
@@ -250,18 +257,15 @@ impl Scenario for Leases {
                 encode::number(2, number, message);
                 Method::LeaseGrant
             }
-            KEEP_ALIVE => {
-                encode::number(1, number, message);
-                return self.streams.send(grpc, connection, client, message);
-            }
+            KEEP_ALIVE => return self.keep_alive(grpc, connection, client),
             REVOKE => {
                 encode::number(1, number, message);
                 Method::LeaseRevoke
             }
             _ => {
-                let RequestSource { random, keys, values } = &mut self.source;
-                keys.write(keys.number(random), &mut self.name);
-                encode::put(&self.name, values.next(random), message);
+                self.source.key(&mut self.key);
+                self.source.value(&self.key, &mut self.value);
+                encode::put(&self.key, &self.value, message);
                 encode::number(3, number, message);
                 Method::Put
             }
@@ -269,31 +273,52 @@ impl Scenario for Leases {
         grpc.call(connection, method, message, client as u64);
     }
 
-    fn on_event(&mut self, grpc: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
-        if event.tag >= FIRST_TAG {
-            return self.on_stream_event(grpc, event, finished);
-        }
-        let client = event.tag as usize;
-        let result = match event.outcome {
-            Outcome::Response(response) => match self.check(client, response) {
-                Ok(revision) => {
-                    self.max_revision = self.max_revision.max(revision);
-                    OpResult::Success(self.clients[client].kind)
-                }
-                Err(why) => OpResult::Wrong(why),
-            },
-            Outcome::Failed(failure) => self.failed(client, failure, event.at),
-            Outcome::Message(_) | Outcome::Ended => unreachable!("streams have tags of their own"),
+    fn on_reply(&mut self, _: &mut Client, reply: Reply<'_>, _: &mut Log) -> OpResult {
+        let response = reply.response.map_err(|failure| self.failed(reply.client, failure, reply.at))?;
+        self.max_revision = self.check(reply.client, response)?.max(self.max_revision);
+        Ok(Step::Success(self.clients[reply.client].kind))
+    }
+
+    fn on_stream(&mut self, grpc: &mut Client, event: &Event<'_>, log: &mut Log) -> Result<(), String> {
+        let stream = &mut self.streams[event.connection];
+        let failure = match event.outcome {
+            Outcome::Message(response) => {
+                let granted = granted(response);
+                let id = granted.as_ref().map_or(0, |granted| granted.id);
+                // The server responds in request order, so a response with an unknown id is attributed to the first
+                // waiting client.
+                let requested = stream.waiting.iter().position(|client| self.clients[*client].id == id);
+                let Some(client) = stream.waiting.remove(requested.unwrap_or(0)) else { return Ok(()) };
+                let result = match granted {
+                    Ok(granted) if requested.is_some() => self.kept_alive(client, &granted, event.at),
+                    Ok(_) => {
+                        Err("wrong response: a keep-alive response is for a different lease than requested"
+                            .into())
+                    }
+                    Err(why) => Err(why.into()),
+                };
+                log.finished.push((client, result));
+                return Ok(());
+            }
+            Outcome::Failed(failure) => failure,
+            Outcome::Ended => &Failure::Invalid("the server closed the keep-alive stream"),
+            Outcome::Response(_) => unreachable!("only streams have these tags"),
         };
-        finished.push(FinishedOp { client, result });
+        for client in std::mem::take(stream).waiting {
+            match failure {
+                Failure::TokenReplaced => self.keep_alive(grpc, event.connection, client),
+                _ => log.finished.push((client, Err(failure.into()))),
+            }
+        }
+        Ok(())
     }
 
     fn needs_drain(&self) -> bool {
         true
     }
 
-    fn close(&mut self, grpc: &mut Client, stats: &mut Stats) {
-        self.streams.finish(grpc);
+    fn close(&mut self, grpc: &mut Client, log: &mut Log) {
+        self.streams.iter_mut().filter_map(|stream| stream.id.take()).for_each(|stream| grpc.finish(stream));
         let own = self.clients.iter().filter_map(|state| {
             // A grant without a response may have succeeded.
             state.lease.map(|lease| lease.id).or((state.kind == GRANT && state.id != 0).then_some(state.id))
@@ -301,47 +326,7 @@ impl Scenario for Leases {
         let mut left: Vec<i64> = own.chain(self.orphans.iter().copied()).collect();
         left.sort_unstable();
         left.dedup();
-        revoke(grpc, &left, stats);
-    }
-}
-
-impl Leases {
-    fn on_stream_event(&mut self, grpc: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
-        let connection = event.connection;
-        let ended = match event.outcome {
-            Outcome::Message(response) => {
-                let granted = granted(response);
-                let id = granted.as_ref().map_or(0, |granted| granted.id);
-                // The server responds in request order, so a response with an unknown id is attributed to the first
-                // waiting client.
-                let Some((client, is_requested)) =
-                    self.streams.pop_waiter(connection, |client| self.clients[client].id == id)
-                else {
-                    return;
-                };
-                let result = match granted {
-                    Ok(_) if !is_requested => OpResult::Wrong(
-                        "wrong response: a keep-alive response is for a different lease than requested",
-                    ),
-                    Ok(granted) => self.kept_alive(client, granted, event.at),
-                    Err(why) => OpResult::Wrong(why),
-                };
-                return finished.push(FinishedOp { client, result });
-            }
-            Outcome::Failed(Failure::TokenReplaced) => {
-                for client in self.streams.ended(connection) {
-                    self.message.clear();
-                    encode::number(1, self.clients[client].id.cast_unsigned(), &mut self.message);
-                    self.streams.send(grpc, connection, client, &self.message);
-                }
-                return;
-            }
-            Outcome::Failed(failure) => failure.clone(),
-            Outcome::Ended => Failure::Invalid("the server closed the keep-alive stream"),
-            Outcome::Response(_) => unreachable!("only streams have these tags"),
-        };
-        let waiting = self.streams.ended(connection);
-        finished.extend(waiting.map(|client| FinishedOp { client, result: OpResult::Failed(ended.clone()) }));
+        revoke(grpc, &left, &mut log.stats);
     }
 }
 
@@ -355,7 +340,7 @@ struct LeaseResponse {
 fn granted(response: &[u8]) -> Result<LeaseResponse, Violation> {
     let mut granted = LeaseResponse { revision: revision(response)?, id: 0, ttl: 0 };
     let mut fields = Fields(response);
-    while let Some(field) = fields.next().map_err(|Malformed| MALFORMED)? {
+    while let Some(field) = fields.next()? {
         match field {
             (2, Field::Number(id)) => granted.id = id.cast_signed(),
             (3, Field::Number(ttl)) => granted.ttl = ttl.cast_signed(),
@@ -366,10 +351,7 @@ fn granted(response: &[u8]) -> Result<LeaseResponse, Violation> {
 }
 
 fn revision(response: &[u8]) -> Result<i64, Violation> {
-    match response::revision(response).map_err(|_| MALFORMED)? {
-        ..=0 => Err(NO_REVISION),
-        revision => Ok(revision),
-    }
+    check_read(response::revision(response)?, 0)
 }
 
 /// Differs between runs, to avoid the leases of a killed or concurrent run.
@@ -380,57 +362,14 @@ fn first_id(thread: usize) -> i64 {
     ((thread as u64) << 54 | scattered).cast_signed()
 }
 
-/// Above every client index.
-const FIRST_TAG: u64 = 1 << 40;
-
-/// One keep-alive stream per connection, opened on first use.
-struct Streams {
-    open: Vec<Option<StreamId>>,
-    /// The clients that wait for a response on each stream, in request order.
-    waiting: Vec<VecDeque<usize>>,
-}
-
-impl Streams {
-    fn new(connections: usize) -> Streams {
-        Streams { open: vec![None; connections], waiting: vec![VecDeque::new(); connections] }
-    }
-
-    fn send(&mut self, grpc: &mut Client, connection: usize, client: usize, message: &[u8]) {
-        let stream = *self.open[connection].get_or_insert_with(|| {
-            grpc.open(connection, Method::LeaseKeepAlive, FIRST_TAG + connection as u64)
-        });
-        self.waiting[connection].push_back(client);
-        grpc.send(stream, message);
-    }
-
-    /// Removes the first waiting client that satisfies `is_match`, or else the first one. Also returns whether it
-    /// matched.
-    fn pop_waiter(&mut self, connection: usize, is_match: impl Fn(usize) -> bool) -> Option<(usize, bool)> {
-        let waiting = &mut self.waiting[connection];
-        let at = waiting.iter().position(|client| is_match(*client));
-        Some((waiting.remove(at.unwrap_or(0))?, at.is_some()))
-    }
-
-    /// Handles a closed stream, and returns the clients that were still waiting.
-    fn ended(&mut self, connection: usize) -> impl Iterator<Item = usize> + use<> {
-        self.open[connection] = None;
-        std::mem::take(&mut self.waiting[connection]).into_iter()
-    }
-
-    /// Half-closes all streams.
-    fn finish(&mut self, grpc: &mut Client) {
-        self.open.iter_mut().filter_map(Option::take).for_each(|stream| grpc.finish(stream));
-    }
-}
-
 // Revokes the remaining leases after the load.
 
 /// The limit on the whole cleanup.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_REVOKES: usize = 256;
 
-/// Above all tags of the load, whose events may still arrive.
-const FIRST_REVOKE_TAG: u64 = 1 << 41;
+/// No call or stream of the load has this tag. Their events may still arrive.
+const REVOKE_TAG: u64 = 1 << 41;
 /// The name of the counter in the results.
 const REVOKED: &str = "leases revoked at the end of the load";
 
@@ -452,19 +391,14 @@ fn revoke(grpc: &mut Client, leases: &[i64], stats: &mut Stats) {
         while sent < leases.len() && sent - done < MAX_REVOKES {
             message.clear();
             encode::number(1, leases[sent].cast_unsigned(), &mut message);
-            grpc.call(
-                alive[sent % alive.len()],
-                Method::LeaseRevoke,
-                &message,
-                FIRST_REVOKE_TAG + sent as u64,
-            );
+            grpc.call(alive[sent % alive.len()], Method::LeaseRevoke, &message, REVOKE_TAG);
             sent += 1;
         }
         if let Err(error) = grpc.poll(deadline, &mut events) {
             failed(&error.to_string(), leases.len() - done);
             return;
         }
-        for event in events.iter().filter(|event| event.tag >= FIRST_REVOKE_TAG) {
+        for event in events.iter().filter(|event| event.tag == REVOKE_TAG) {
             match event.outcome {
                 Outcome::Response(_) => revoked += 1,
                 // The lease was never granted, or has expired.

@@ -72,10 +72,8 @@ impl Limit {
         Limit::at_peak(document)
     }
 
+    /// The limit of a load on the engine that could not go faster.
     pub(super) fn of_engine(document: &Document, evidence: &Evidence<'_>) -> Limit {
-        if document.load.rate.is_some() && document.failed() == 0 && document.keeps_up() {
-            return Limit { by: Cause::Rate, text: "the requested rate".to_owned() };
-        }
         let (finding, device_share) = (evidence.finding(), evidence.total.device_share());
         let (by, name) = match finding.limit {
             limit::Limit::Cpu => (Cause::Machine, "the CPU".to_owned()),
@@ -93,7 +91,7 @@ impl Limit {
         Limit { by, text: format!("{name}. {}", finding.reason) }
     }
 
-    /// The limit of a load that could not go faster.
+    /// The limit of a load that could not go faster. That on the engine is in the document.
     pub(super) fn at_peak(document: &Document) -> Limit {
         if let (Some(_), Some(measured)) = (&document.results.engine, &document.results.limit) {
             return measured.clone();

@@ -4,9 +4,9 @@ use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use clap::Args;
 use prost::Message;
 
-use super::scenario::{FinishedOp, OpResult, Scenario};
-use super::workload::MALFORMED;
-use crate::client::{Client, Credentials, Event, Failure, Method, Outcome};
+use super::response::MALFORMED;
+use super::scenario::{Log, OpResult, Reply, Scenario, Step, Turn};
+use crate::client::{Client, Credentials, Failure, Method};
 
 /// Logins as `--user`.
 #[derive(Args, Clone, Copy, Debug)]
@@ -26,37 +26,11 @@ pub(super) struct Logins {
     credentials: Credentials,
     /// The counter from which wrong passwords are built. `None` to use the right password.
     guess: Option<u64>,
-    message: Vec<u8>,
 }
 
 impl Logins {
     pub(super) fn new(credentials: Credentials, wrong: bool, thread: usize) -> Logins {
-        Logins { credentials, guess: wrong.then_some((thread as u64) << 48), message: Vec::new() }
-    }
-
-    fn verdict(&self, outcome: &Outcome<'_>) -> OpResult {
-        match (outcome, self.guess) {
-            (Outcome::Response(_), Some(_)) => {
-                OpResult::Wrong("wrong response: a wrong password was accepted")
-            }
-            (Outcome::Response(response), None) => match AuthenticateResponse::decode(*response) {
-                Ok(response) if !response.token.is_empty() => OpResult::Success(0),
-                Ok(_) => OpResult::Wrong("wrong response: a login returned no token"),
-                Err(_) => OpResult::Wrong(MALFORMED),
-            },
-            (Outcome::Failed(failure), guess) => match failure {
-                Failure::Status { message, .. } if guess.is_some() && message.contains("failed") => {
-                    OpResult::Success(COMPARED)
-                }
-                Failure::Status { message, .. }
-                    if guess.is_some() && message.contains("too many requests") =>
-                {
-                    OpResult::Success(REJECTED)
-                }
-                failure => OpResult::Failed(Failure::clone(failure)),
-            },
-            (Outcome::Message(_) | Outcome::Ended, _) => unreachable!("only unary calls are made"),
-        }
+        Logins { credentials, guess: wrong.then_some((thread as u64) << 48) }
     }
 }
 
@@ -65,7 +39,7 @@ impl Scenario for Logins {
         if self.guess.is_some() { &VERDICTS } else { &["login"] }
     }
 
-    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
+    fn begin(&mut self, grpc: &mut Client, turn: Turn) {
         let Credentials { name, password } = &self.credentials;
         let password = match &mut self.guess {
             Some(number) => {
@@ -74,13 +48,26 @@ impl Scenario for Logins {
             }
             None => password.clone(),
         };
-        self.message.clear();
         let request = AuthenticateRequest { name: name.clone(), password };
-        request.encode(&mut self.message).expect("writing to a Vec cannot fail");
-        grpc.call(connection, Method::Authenticate, &self.message, client as u64);
+        grpc.call(turn.connection, Method::Authenticate, &request.encode_to_vec(), turn.client as u64);
     }
 
-    fn on_event(&mut self, _: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
-        finished.push(FinishedOp { client: event.tag as usize, result: self.verdict(&event.outcome) });
+    fn on_reply(&mut self, _: &mut Client, reply: Reply<'_>, _: &mut Log) -> OpResult {
+        match (reply.response, self.guess) {
+            (Ok(_), Some(_)) => Err("wrong response: a wrong password was accepted".into()),
+            (Ok(response), None) => match AuthenticateResponse::decode(response).map_err(|_| MALFORMED)? {
+                response if response.token.is_empty() => {
+                    Err("wrong response: a login returned no token".into())
+                }
+                _ => Ok(Step::Success(0)),
+            },
+            (Err(Failure::Status { message, .. }), Some(_)) if message.contains("failed") => {
+                Ok(Step::Success(COMPARED))
+            }
+            (Err(Failure::Status { message, .. }), Some(_)) if message.contains("too many requests") => {
+                Ok(Step::Success(REJECTED))
+            }
+            (Err(failure), _) => Err(failure.into()),
+        }
     }
 }

@@ -6,20 +6,21 @@
 //! *Open loop* (`--rate`): requests are due at scheduled times, whether or not earlier ones have completed, and latency
 //! is measured from the due time. A stall then shows in the latency of every request that was due during it.
 //!
-//! A [`Workload`](workload::Workload) generates single requests and checks their responses. A [`scenario`] runs
-//! operations, which may span several calls ([`stm`], [`lease`]) or expect events on streams ([`watching`],
-//! [`kubernetes`]). The [`driver`] runs a scenario on one thread and records its [`Stats`](stats::Stats). [`run`] merges
-//! the threads' results into a [`document`], from which the table and the HTML page are rendered.
+//! A [`job`] describes operations on keys for any target, and verifies the values that it reads. It is made from the
+//! [`plan`], or by [`ycsb`] from properties, and all loads take their keys and values from one. [`embedded`] runs a job on
+//! the engine.
 //!
-//! A [`job`] describes operations on keys for any target, and verifies every value. [`ycsb`] makes one from properties,
-//! and [`embedded`] runs one on the engine.
+//! On a cluster, a [`scenario`] runs operations: those of a job, or others that span several calls ([`stm`], [`lease`])
+//! or expect events on streams ([`watching`], [`kubernetes`]). The [`driver`] runs a scenario on one thread and records
+//! its [`Stats`](stats::Stats). [`run`] merges the threads' results into a [`document`], from which the table and the
+//! HTML page are rendered.
 
 mod arguments;
 mod distribution;
 mod document;
 mod driver;
 pub(crate) mod embedded;
-mod fill;
+mod encode;
 pub(crate) mod job;
 mod join;
 mod keys;
@@ -31,7 +32,6 @@ mod manifests;
 mod other_keys;
 mod page;
 mod plan;
-mod process;
 mod replay;
 pub(crate) mod response;
 mod run;
@@ -42,18 +42,19 @@ mod snapshot;
 mod stats;
 mod stm;
 mod table;
-mod values;
 mod watching;
-mod workload;
 mod ycsb;
 
 use std::time::{Duration, SystemTime};
 
 pub(crate) use arguments::{
-    Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments, rate,
+    Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
+    range_options, rate,
 };
 pub(crate) use distribution::{Distribution, Lengths};
 pub(crate) use document::{Count, Document, Ending, KIND, Results, Server};
+pub(crate) use job::ReadOptions;
+pub(crate) use job::values::ValueSizes;
 pub(crate) use join::join;
 pub(crate) use keys::{KeyFormat, Keys};
 pub(crate) use kubernetes::Cluster;
@@ -62,18 +63,16 @@ pub(crate) use lease::LeaseLoad;
 pub(crate) use limit::Limit;
 pub(crate) use login::LoginArguments;
 pub(crate) use other_keys::check_store;
-pub(crate) use plan::{End, Kind, OPEN_CLIENTS, Pace, Plan, range_options};
-pub(crate) use process::Process;
+pub(crate) use plan::{Kind, OPEN_CLIENTS, Plan};
 pub(crate) use replay::{LIVE_BYTES, ReplayArguments, ReplayLoad, WRITTEN_BYTES};
 pub(crate) use run::{measure, measure_during, run};
+pub(crate) use schedule::{End, Pace};
 pub(crate) use snapshot::SnapshotLoad;
 pub(crate) use stats::Trace;
 pub(crate) use stm::StmLoad;
-pub(crate) use values::ValueSizes;
 pub(crate) use watching::{
     STAMP_BYTES, WATCH_LATENCY_RATE, WatchGetArguments, WatchOptions, watch_latency_default,
 };
-pub(crate) use workload::ReadOptions;
 pub(crate) use ycsb::YcsbArguments;
 pub use ycsb::ycsb_rates;
 

@@ -3,16 +3,13 @@
 //! Keys from earlier loads are recognized by their names, and those of YCSB also by their values, so
 //! a load can be repeated on the same server.
 
-use std::time::Instant;
-
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use api::mvccpb::KeyValue;
-use prost::Message;
 use server_base::prefix::end_of;
 
 use super::job::values::Values;
 use super::plan::{Kind, Plan};
-use crate::calls::{CallResult, CallSource, NextCall, drive};
+use crate::calls::call_once;
 use crate::client::{Client, Method, Target, call_unary};
 use crate::error::{Error, Result};
 use crate::measure::Stop;
@@ -26,19 +23,13 @@ const PAGE_VALUES: i64 = 200;
 /// # Errors
 /// [`Error::Usage`] if no load has written one of them, or if they cannot be read.
 pub(super) fn check(plan: &Plan, stop: &Stop) -> Result<()> {
-    let key = |number| {
-        let mut key = Vec::new();
-        plan.key_format.write(number, plan.key_size, &mut key);
-        key
-    };
     let is_ours = &mut |key: &[u8]| plan.key_format.generates(key);
     let remedy = if matches!(plan.kind, Kind::Ycsb { .. }) { "--engine" } else { "other --keys" };
     match plan.key_format.prefix(plan.key_size) {
         "" => {
-            let (first, last) = (key(0), key(plan.key_space - 1));
+            let [first, last] = [0, plan.key_space - 1].map(|number| plan.keys().key(number));
             let place = format!("from {} to {}", first.escape_ascii(), last.escape_ascii());
-            Scan { is_ours, remedy, next: Some(first), end: successor(&last), place, reads_values: false }
-                .run(plan, stop)
+            check_range(plan, (first, successor(&last)), &place, remedy, stop, is_ours)
         }
         prefix => check_prefix(plan, prefix, remedy, stop, is_ours),
     }
@@ -52,9 +43,14 @@ pub(super) fn check_prefix(
     stop: &Stop,
     is_ours: &mut dyn FnMut(&[u8]) -> bool,
 ) -> Result<()> {
-    let (next, end) = (Some(prefix.into()), end_of(prefix.as_bytes()));
-    let reads_values = matches!(plan.kind, Kind::Ycsb { .. });
-    Scan { is_ours, remedy, next, end, place: format!("below {prefix}"), reads_values }.run(plan, stop)
+    check_range(
+        plan,
+        (prefix.into(), end_of(prefix.as_bytes())),
+        &format!("below {prefix}"),
+        remedy,
+        stop,
+        is_ours,
+    )
 }
 
 /// For a load that compacts or defragments the whole store. Fails with [`Error::Usage`] if there is any key that does
@@ -85,60 +81,45 @@ fn successor(key: &[u8]) -> Vec<u8> {
     [key, b"\0"].concat()
 }
 
-struct Scan<'a> {
-    is_ours: &'a mut dyn FnMut(&[u8]) -> bool,
-    remedy: &'a str,
-    /// Where the next page begins. `None` after the last one.
-    next: Option<Vec<u8>>,
-    end: Vec<u8>,
-    /// The range and the endpoint, for messages.
-    place: String,
-    /// An application may well have a key such as `user42`.
-    reads_values: bool,
-}
-
-impl Scan<'_> {
-    fn run(mut self, plan: &Plan, stop: &Stop) -> Result<()> {
-        self.place.push_str(&format!(" at {}", plan.target.name(0)));
-        drive(&mut Client::connect(&plan.target, 1)?, 1, stop, None, &mut self)
-    }
-}
-
-impl CallSource for Scan<'_> {
-    fn next(&mut self, _: usize, _: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
-        let Some(key) = self.next.take() else { return Ok(NextCall::End) };
-        let request = RangeRequest {
-            key: key.into(),
-            range_end: self.end.clone().into(),
-            limit: if self.reads_values { PAGE_VALUES } else { PAGE_KEYS },
-            keys_only: !self.reads_values,
-            ..RangeRequest::default()
-        };
-        message.extend(request.encode_to_vec());
-        Ok(NextCall::Call(Method::Range))
-    }
-
-    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
-        let (place, remedy) = (&self.place, self.remedy);
-        let unreadable = |why: &dyn std::fmt::Display| {
+/// `place` describes the range.
+fn check_range(
+    plan: &Plan,
+    (start, end): (Vec<u8>, Vec<u8>),
+    place: &str,
+    remedy: &str,
+    stop: &Stop,
+    is_ours: &mut dyn FnMut(&[u8]) -> bool,
+) -> Result<()> {
+    // An application may well have a key such as `user42`.
+    let reads_values = matches!(plan.kind, Kind::Ycsb { .. });
+    let (place, mut client) =
+        (format!("{place} at {}", plan.target.name(0)), Client::connect(&plan.target, 1)?);
+    let mut request = RangeRequest {
+        key: start.into(),
+        range_end: end.into(),
+        limit: if reads_values { PAGE_VALUES } else { PAGE_KEYS },
+        keys_only: !reads_values,
+        ..RangeRequest::default()
+    };
+    loop {
+        let page: RangeResponse = call_once(&mut client, stop, None, Method::Range, &request)?.map_err(|why| {
             Error::Usage(format!(
                 "cannot check for an application's keys {place}: {why}; to write there without the check, give \
                  --allow-other-keys"
             ))
-        };
-        let response = done.response.map_err(|failure| unreadable(failure))?;
-        let page = RangeResponse::decode(response).map_err(|error| unreadable(&error))?;
+        })?;
         let has_our_value =
             |kv: &KeyValue| !kv.value.is_empty() && Values::OF_CLUSTERS.is_right(&kv.key, &kv.value);
-        let is_other = |kv: &&KeyValue| !(self.is_ours)(&kv.key) || (self.reads_values && !has_our_value(kv));
-        if let Some(other) = page.kvs.iter().find(is_other) {
+        if let Some(other) =
+            page.kvs.iter().find(|kv| !is_ours(&kv.key) || (reads_values && !has_our_value(kv)))
+        {
             return Err(Error::Usage(format!(
                 "the load would write {place}, where the key \"{}\" is not from graven-bench; use a test cluster or \
                  {remedy}, or give --allow-other-keys",
                 other.key.escape_ascii()
             )));
         }
-        self.next = page.kvs.last().filter(|_| page.more).map(|last| successor(&last.key));
-        Ok(())
+        let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(()) };
+        request.key = successor(&last.key).into();
     }
 }

@@ -3,32 +3,28 @@
 use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime};
 
-use server_base::prefix;
-
-use super::arguments::{Files, LoadArguments, MixedArguments, RangeArguments, TxnMixedArguments};
+use super::arguments::{Files, LoadArguments};
 use super::distribution::{Distribution, Lengths};
 use super::embedded::{self, EngineArguments};
 use super::job::calls::MAX_BATCH;
-use super::job::values::Values;
-use super::job::{Action, Job};
+use super::job::values::{ValueSizes, Values};
+use super::job::{Job, ReadOptions, Source};
 use super::keys::{KeyFormat, Keys};
 use super::kubernetes::Cluster;
 use super::lease::LeaseLoad;
-use super::process::Process;
 use super::replay::ReplayLoad;
-use super::schedule::{Part, time_until};
+use super::schedule::{self, End, Pace, Part, RngPurpose, time_until};
 use super::search;
 use super::snapshot::SnapshotLoad;
 use super::stm::{Isolation, StmLoad};
-use super::values::ValueSizes;
 use super::watching::WatchOptions;
-use super::workload::ReadOptions;
 use crate::client::{Credentials, Target};
 use crate::error::{Error, Result};
 use crate::measure::units;
+use crate::process::Process;
+use crate::runner::Schedule;
 use crate::runner::counters::memory_bytes;
 
 /// The default limit on requests in flight in an open loop. A server that keeps up never reaches it.
@@ -212,21 +208,6 @@ impl Kind {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Pace {
-    /// As soon as the previous one completes.
-    Closed,
-    /// At a given rate, at random or fixed intervals.
-    Open { per_second: f64, is_fixed: bool },
-}
-
-/// When the load ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
-    Total(u64),
-    After(Duration),
-}
-
 #[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) kind: Kind,
@@ -257,13 +238,13 @@ pub(crate) struct Plan {
     /// Whether the load first checks that it does not write among the keys of an application.
     pub(crate) checks_other_keys: bool,
     pub(crate) files: Files,
-    /// The operations of `ycsb`, of a load with batches, and of any load on the engine.
+    /// `None` until the load starts, if it follows from the other fields.
     pub(crate) job: Option<Job>,
     /// It replaces `target`.
     pub(crate) engine: Option<EngineArguments>,
 }
 
-fn usage<T>(message: impl Display) -> Result<T> {
+pub(super) fn usage<T>(message: impl Display) -> Result<T> {
     Err(Error::Usage(message.to_string()))
 }
 
@@ -271,64 +252,97 @@ impl Plan {
     /// Fails with [`Error::Usage`] if the flags conflict.
     pub(crate) fn new(kind: Kind, arguments: &LoadArguments) -> Result<Plan> {
         let plan = Plan::without_job(kind, arguments)?;
-        match (&plan.engine, arguments.batch) {
-            (None, 1) => Ok(plan),
-            (engine, _) => {
-                let job =
-                    plan.job_of_keys(if engine.is_some() { "--engine" } else { "--batch" }, arguments)?;
-                plan.with_job(job)
-            }
-        }
-    }
-
-    /// `flag` is the one that needs a job.
-    fn job_of_keys(&self, flag: &str, arguments: &LoadArguments) -> Result<Job> {
-        let (reads, operations) = match self.kind {
-            Kind::Put => (0.0, None),
-            Kind::Range(_) => (1.0, None),
-            Kind::Mixed { reads, .. } => (reads, None),
-            Kind::TxnPut { operations } => (0.0, Some(operations)),
-            Kind::TxnMixed { operations, reads, .. } => (reads, Some(operations)),
-            _ => return usage(format_args!("{flag} cannot be used with {}: leave it out", self.kind.name())),
+        let flag = match (&plan.engine, arguments.batch) {
+            (None, 1) => return Ok(plan),
+            (None, _) => "--batch",
+            (Some(_), _) => "--engine",
         };
-        let options = self.kind.read_options().cloned().unwrap_or_default();
-        let has_batches = arguments.batch > 1 || operations > Some(1);
-        let unsupported = [
-            (options.count_only, "--count-only"),
-            (options.keys_only, "--keys-only"),
-            (options.newest_first, "--newest-first"),
-            (options.serializable && self.engine.is_none(), "--serializable"),
-            (self.value_sizes.are_pods, "--value-size pods"),
-            (options.fixed.is_some() && has_batches, "KEY and batches"),
-        ];
-        if let Some((_, other)) = unsupported.into_iter().find(|(is_given, _)| *is_given) {
-            return usage(format_args!("{flag} cannot be used with {other}: leave one out"));
+        if !plan.kind.has_single_calls() {
+            return usage(format_args!("{flag} cannot be used with {}: leave it out", plan.kind.name()));
         }
-        if operations.is_some() && arguments.batch > 1 {
+        let mut job = plan.job_of_keys();
+        if job.is_txn && arguments.batch > 1 {
             return usage("--batch cannot be used with transactions: give --operations");
         }
-        let sizes = Lengths::uniform(self.value_sizes.min as u64, self.value_sizes.max as u64);
-        let mut job = self.new_job(self.keys(&Arc::default()), sizes, arguments);
-        job.shares = [0.0, 1.0 - reads, 0.0, 0.0, 0.0];
-        job.shares[if options.fixed.is_some() { Action::Scan } else { Action::Read } as usize] = reads;
-        let limit = if options.limit == 0 { u64::MAX } else { options.limit };
-        job.scan_keys = Lengths::uniform(limit, limit);
-        job.range = options.fixed.map(|(key, end)| {
-            let end = if end.is_empty() { [&key[..], b"\0"].concat() } else { end };
-            (key, end)
-        });
-        if let Some(operations) = operations {
-            (job.batch, job.is_consecutive) = (operations as usize, true);
-            job.names = &["txn range", "txn put", "insert", "txn range", "read-modify-write"];
+        job.batch *= arguments.batch as usize;
+        let unsupported = [
+            (job.options.count_only, "--count-only"),
+            (job.options.keys_only, "--keys-only"),
+            (job.options.newest_first, "--newest-first"),
+            (job.options.serializable && plan.engine.is_none(), "--serializable"),
+            (job.has_pods, "--value-size pods"),
+            (job.options.fixed.is_some() && job.batch > 1, "KEY and batches"),
+        ];
+        match unsupported.into_iter().find(|(is_given, _)| *is_given) {
+            Some((_, other)) => usage(format_args!("{flag} cannot be used with {other}: leave one out")),
+            None => plan.with_job(job),
         }
-        Ok(job)
     }
 
-    pub(super) fn new_job(&self, keys: Keys, field_bytes: Lengths, arguments: &LoadArguments) -> Job {
-        let salt = if self.engine.is_some() { self.seed } else { Values::OF_CLUSTERS.salt };
-        Job { batch: arguments.batch as usize, ..Job::new(keys, field_bytes, salt) }
+    /// The reads and puts of the load. Other loads take only its keys and values.
+    fn job_of_keys(&self) -> Job {
+        let (reads, names): (_, &[_]) = match self.kind {
+            Kind::Range(_) | Kind::WatchGet { .. } => (1.0, &["range"]),
+            Kind::Mixed { reads, .. } => (reads, &["range", "put"]),
+            Kind::TxnPut { .. } => (0.0, &["", "txn put"]),
+            Kind::TxnMixed { reads, .. } => (reads, &["txn range", "txn put"]),
+            _ => (0.0, &["", "put"]),
+        };
+        let ValueSizes { min, max, are_pods } = self.value_sizes;
+        Job {
+            shares: [reads, 1.0 - reads, 0.0, 0.0, 0.0],
+            names,
+            has_pods: are_pods,
+            options: self.kind.read_options().cloned().unwrap_or_default(),
+            batch: self.kind.operations() as usize,
+            is_txn: matches!(self.kind, Kind::TxnPut { .. } | Kind::TxnMixed { .. }),
+            ..self.new_job(self.keys(), Lengths::uniform(min as u64, max as u64))
+        }
     }
 
+    pub(super) fn new_job(&self, keys: Keys, field_bytes: Lengths) -> Job {
+        Job::new(keys, field_bytes, if self.engine.is_some() { self.seed } else { Values::OF_CLUSTERS.salt })
+    }
+
+    /// All threads of the returned plan share the job's sequence of keys, and what it knows about them.
+    pub(super) fn started(&self) -> Plan {
+        Plan { job: Some(self.job()), ..self.clone() }
+    }
+
+    pub(super) fn job(&self) -> Job {
+        self.job.clone().unwrap_or_else(|| self.job_of_keys().among_others())
+    }
+
+    pub(super) fn source(&self, thread: usize) -> Source {
+        Source::new(
+            &self.job(),
+            schedule::random(self.seed, self.thread_position(thread), RngPurpose::Requests),
+        )
+    }
+
+    /// The share of one of so many threads.
+    pub(super) fn schedule(&self, thread: usize, threads: usize) -> Schedule {
+        let mut schedule = Schedule { warm_up: self.warm_up, ..self.end.schedule() };
+        if let End::Total(total) = self.end {
+            schedule.calls =
+                Part { number: thread as u64 + 1, count: threads as u64 }.share(self.part.share(total));
+            schedule.time = self.max_time().unwrap_or(schedule.time);
+        }
+        let all_threads = threads * self.part.count as usize;
+        schedule.arrivals =
+            schedule::arrivals(self.pace, self.seed, all_threads, self.thread_position(thread));
+        schedule
+    }
+
+    /// The time after which the load ends, even before its total.
+    pub(super) fn max_time(&self) -> Option<Duration> {
+        match self.end {
+            End::Total(_) => self.job.as_ref()?.max_time,
+            End::After(duration) => Some(duration),
+        }
+    }
+
+    /// For a job that is the only writer of its keys, and first writes those that it reads.
     pub(super) fn with_job(mut self, job: Job) -> Result<Plan> {
         let copies = if self.engine.is_some() { embedded::VALUE_COPIES } else { 2 };
         let in_flight = (self.clients as u64 * copies).saturating_mul(job.batch as u64 * job.record_bytes());
@@ -347,15 +361,12 @@ impl Plan {
                 "--clients times --batch times --value-size would take over half of the memory: lower one",
             );
         }
-        // Only values that the job has written can be verified.
-        let reads = job.has(Action::Read) || job.has(Action::Scan) || matches!(self.kind, Kind::Ycsb { .. });
-        self.fills |= reads;
+        self.fills |= job.reads() || matches!(self.kind, Kind::Ycsb { .. });
         Ok(Plan { job: Some(job), ..self })
     }
 
-    pub(super) fn keys(&self, counter: &Arc<AtomicU64>) -> Keys {
-        Keys::new(self.key_format, self.key_size, self.key_space, self.distribution, counter)
-            .of_part(self.part)
+    pub(super) fn keys(&self) -> Keys {
+        Keys::new(self.key_format, self.key_size, self.key_space, self.distribution).of_part(self.part)
     }
 
     pub(super) fn without_job(kind: Kind, arguments: &LoadArguments) -> Result<Plan> {
@@ -483,9 +494,7 @@ impl Plan {
         }
         Ok(plan)
     }
-}
 
-impl Plan {
     /// The plan of `stm`, which has its own, smaller key space. Fails with [`Error::Usage`] if the flags conflict.
     pub(crate) fn stm(own: &StmLoad, arguments: &LoadArguments) -> Result<Plan> {
         let StmLoad { isolation, keys_per_txn: keys, txn_keyspace, verify } = *own;
@@ -535,7 +544,7 @@ impl Plan {
     }
 
     /// The number of a thread among those of all parts.
-    pub(super) fn thread_position(&self, thread: usize) -> usize {
+    fn thread_position(&self, thread: usize) -> usize {
         self.part.position(thread as u64) as usize
     }
 
@@ -550,55 +559,13 @@ impl Plan {
 
     /// The options specific to the load, as text.
     pub(super) fn details(&self) -> String {
-        let job = self.job.as_ref().filter(|job| job.batch > 1 && !job.is_consecutive);
+        let job = self.job.as_ref().filter(|job| job.batch > 1 && !job.is_txn);
         let parts = [Some(self.kind.details()), job.map(|job| format!("batches of {}", job.batch))];
         Vec::from_iter(parts.into_iter().flatten().filter(|part| !part.is_empty())).join(", ")
     }
 
     /// The actual size of a key.
     pub(crate) fn key_bytes(&self) -> usize {
-        let mut key = Vec::new();
-        self.key_format.write(0, self.key_size, &mut key);
-        key.len()
-    }
-}
-
-pub(crate) fn range_options(arguments: &RangeArguments) -> Result<ReadOptions> {
-    let fixed = arguments.key.as_ref().map(|key| {
-        let key = key.as_bytes().to_vec();
-        let end = match &arguments.range_end {
-            Some(end) => end.as_bytes().to_vec(),
-            None if arguments.prefix => prefix::end_of(&key),
-            None => Vec::new(),
-        };
-        (key, end)
-    });
-    match &fixed {
-        Some((key, _)) if key.is_empty() && !arguments.prefix => {
-            return usage("an empty KEY needs --prefix, and then selects all keys");
-        }
-        Some((key, end)) if !end.is_empty() && *end != [0] && end <= key => {
-            return usage("the range ends before it begins: give KEY and then a larger RANGE_END");
-        }
-        _ => {}
-    }
-    // The key `\0` is the smallest valid key.
-    let fixed = fixed.map(|(key, end)| if key.is_empty() { (vec![0], end) } else { (key, end) });
-    Ok(ReadOptions { fixed, ..arguments.read_flags.clone() })
-}
-
-impl Kind {
-    pub(crate) fn mixed(own: &MixedArguments) -> Result<Kind> {
-        Ok(Kind::Mixed { reads: own.reads / 100.0, options: range_options(&own.range)? })
-    }
-
-    pub(crate) fn txn_mixed(own: &TxnMixedArguments) -> Result<Kind> {
-        let MixedArguments { reads, range } = &own.mixed;
-        let options = if own.list || range.key.as_ref().map_or(range.read_flags.limit > 0, String::is_empty) {
-            ReadOptions { fixed: Some((vec![0], vec![0])), ..range.read_flags.clone() }
-        } else {
-            range_options(range)?
-        };
-        Ok(Kind::TxnMixed { operations: own.txn.operations, reads: reads / 100.0, options })
+        self.keys().key(0).len()
     }
 }

@@ -16,13 +16,13 @@ use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
 
 use super::arguments::LoadArguments;
-use super::plan::{End, Kind, Plan};
-use super::scenario::{FinishedOp, OpResult, Scenario};
-use super::stats::Stats;
-use super::workload::{MALFORMED, Violation, check_write, encode};
-use super::{other_keys, response};
-use crate::client::{Client, Event, Method, Outcome};
-use crate::error::{Error, Result};
+use super::plan::{Kind, Plan, usage};
+use super::response::{self, check_write};
+use super::scenario::{Log, OpResult, Reply, Scenario, Step, Turn};
+use super::schedule::End;
+use super::{encode, other_keys};
+use crate::client::{Client, Method};
+use crate::error::Result;
 use crate::measure::{Stop, units};
 use crate::recording::{Change, Recording};
 
@@ -76,7 +76,7 @@ impl ReplayLoad {
         format!("{}, {changes} changes and {bytes} in each copy", path.display())
     }
 
-    /// Skips the copies of earlier replays, whose text a server may remember. Fails with [`Error::Usage`] if the prefix
+    /// Skips the copies of earlier replays, whose text a server may remember. Fails with a usage error if the prefix
     /// has other keys.
     pub(super) fn after_earlier_copies(&self, plan: &Plan, stop: &Stop) -> Result<ReplayLoad> {
         let mut first_copy = 0;
@@ -90,9 +90,8 @@ impl ReplayLoad {
 }
 
 impl Plan {
-    /// The plan of `replay`. Fails with [`Error::Usage`] if the flags conflict or the file is not a valid recording.
+    /// The plan of `replay`. Fails with a usage error if the flags conflict or the file is not a valid recording.
     pub(crate) fn replay(own: &ReplayArguments, arguments: &LoadArguments) -> Result<Plan> {
-        let usage = |text: &str| Err(Error::Usage(text.to_owned()));
         if arguments.threads > 1 {
             return usage("--threads cannot be used with replay, which runs on one thread: leave it out");
         }
@@ -125,8 +124,8 @@ pub(super) struct Replay {
     deferred: usize,
     /// Deferred positions whose key has become free.
     ready: VecDeque<u64>,
-    /// The clients for which there is no change yet, with their connections.
-    waiting: VecDeque<(usize, usize)>,
+    /// The clients for which there is no change yet.
+    waiting: VecDeque<Turn>,
     calls: Vec<Call>,
     /// The letters of the copies in progress.
     letters: VecDeque<Letters>,
@@ -200,7 +199,7 @@ impl Replay {
     }
 
     fn send_waiting(&mut self, grpc: &mut Client) {
-        while let Some(&(client, connection)) = self.waiting.front() {
+        while let Some(&Turn { client, connection, .. }) = self.waiting.front() {
             let Some(position) = self.take() else { return };
             self.waiting.pop_front();
             let method = self.encode(position);
@@ -228,18 +227,17 @@ impl Replay {
         if change.is_delete { Method::DeleteRange } else { Method::Put }
     }
 
-    /// Checks a response, and returns the kind of its request.
-    fn acknowledged(&mut self, call: Call, response: &[u8]) -> Result<usize, Violation> {
+    fn acknowledged(&mut self, call: Call, response: &[u8]) -> OpResult {
         let (_, change) = locate(&self.load, call.position);
-        let revision = response::revision(response).map_err(|_| MALFORMED)?;
         // A deletion of a key that does not exist makes no revision.
-        let revision = check_write(revision, call.max_revision - i64::from(change.is_delete))?;
+        let revision =
+            check_write(response::revision(response)?, call.max_revision - i64::from(change.is_delete))?;
         self.max_revision = self.max_revision.max(revision);
         let bytes = call.key_bytes + self.load.recording.value(change).len() as u64;
         let previous = change.previous_bytes.map_or(0, |bytes| call.key_bytes + u64::from(bytes));
         self.written_bytes += bytes;
         self.live_bytes = self.live_bytes.saturating_sub(previous) + if change.is_delete { 0 } else { bytes };
-        Ok(change.is_delete.into())
+        Ok(Step::Success(change.is_delete.into()))
     }
 }
 
@@ -255,29 +253,23 @@ impl Scenario for Replay {
         &["put", "delete"]
     }
 
-    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
-        self.waiting.push_back((client, connection));
+    fn begin(&mut self, grpc: &mut Client, turn: Turn) {
+        self.waiting.push_back(turn);
         self.send_waiting(grpc);
     }
 
-    fn on_event(&mut self, grpc: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
-        let client = event.tag as usize;
-        let call = self.calls[client];
-        let result = match event.outcome {
-            Outcome::Response(response) => {
-                self.acknowledged(call, response).map_or_else(OpResult::Wrong, OpResult::Success)
-            }
-            Outcome::Failed(failure) => OpResult::Failed(failure.clone()),
-            Outcome::Message(_) | Outcome::Ended => unreachable!("only unary calls are made"),
-        };
-        finished.push(FinishedOp { client, result });
+    fn on_reply(&mut self, grpc: &mut Client, reply: Reply<'_>, _: &mut Log) -> OpResult {
+        let call = self.calls[reply.client];
+        let result =
+            reply.response.map_err(Into::into).and_then(|response| self.acknowledged(call, response));
         self.release(call.position);
         self.send_waiting(grpc);
+        result
     }
 
-    fn close(&mut self, _: &mut Client, stats: &mut Stats) {
-        stats.count(WRITTEN_BYTES, self.written_bytes);
-        stats.count(LIVE_BYTES, self.live_bytes);
+    fn close(&mut self, _: &mut Client, log: &mut Log) {
+        log.stats.count(WRITTEN_BYTES, self.written_bytes);
+        log.stats.count(LIVE_BYTES, self.live_bytes);
     }
 }
 

@@ -1,8 +1,31 @@
 //! Decodes the response fields that the loads check, without copying. The field numbers are those of `rpc.proto`.
 
-/// The bytes are not a valid protobuf message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Malformed;
+/// Why a response is wrong. Violations are counted by this text.
+pub(crate) type Violation = &'static str;
+
+pub(super) const MALFORMED: Violation = "wrong response: the message is malformed";
+pub(super) const NO_REVISION: Violation = "wrong response: the header has no revision";
+pub(super) const STALE_REVISION: Violation =
+    "wrong response: stale revision, older than one that was received before the request was sent";
+pub(super) const DIFFERENT_KEY: Violation = "wrong response: a read returned a different key than requested";
+pub(super) const MISSING_RESPONSES: Violation =
+    "wrong response: a transaction did not return one response per operation";
+pub(super) const NOT_SUCCEEDED: Violation =
+    "wrong response: a transaction without conditions did not succeed";
+
+/// Checks that a write's revision is higher than any that was received before the write was sent.
+pub(super) fn check_write(revision: i64, max_revision: i64) -> Result<i64, Violation> {
+    check_read(revision, max_revision.saturating_add(1))
+}
+
+/// Checks that a read's revision is not lower than any that was received before the read was sent.
+pub(super) fn check_read(revision: i64, max_revision: i64) -> Result<i64, Violation> {
+    match revision {
+        ..=0 => Err(NO_REVISION),
+        revision if revision < max_revision => Err(STALE_REVISION),
+        revision => Ok(revision),
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Field<'b> {
@@ -15,20 +38,20 @@ pub(crate) struct Fields<'b>(pub(crate) &'b [u8]);
 
 impl<'b> Fields<'b> {
     #[inline(always)]
-    fn varint(&mut self) -> Result<u64, Malformed> {
-        api::varint::take_lenient(&mut self.0).ok_or(Malformed)
+    fn varint(&mut self) -> Result<u64, Violation> {
+        api::varint::take_lenient(&mut self.0).ok_or(MALFORMED)
     }
 
-    fn take(&mut self, length: u64) -> Result<&'b [u8], Malformed> {
-        let length = usize::try_from(length).map_err(|_| Malformed)?;
-        let (bytes, rest) = self.0.split_at_checked(length).ok_or(Malformed)?;
+    fn take(&mut self, length: u64) -> Result<&'b [u8], Violation> {
+        let length = usize::try_from(length).map_err(|_| MALFORMED)?;
+        let (bytes, rest) = self.0.split_at_checked(length).ok_or(MALFORMED)?;
         self.0 = rest;
         Ok(bytes)
     }
 
     /// The next field and its number. Fixed-width fields, which etcd does not use, are returned as bytes.
     #[inline(always)]
-    pub(crate) fn next(&mut self) -> Result<Option<(u64, Field<'b>)>, Malformed> {
+    pub(crate) fn next(&mut self) -> Result<Option<(u64, Field<'b>)>, Violation> {
         if self.0.is_empty() {
             return Ok(None);
         }
@@ -41,14 +64,14 @@ impl<'b> Fields<'b> {
                 Field::Bytes(self.take(length)?)
             }
             5 => Field::Bytes(self.take(4)?),
-            _ => return Err(Malformed),
+            _ => return Err(MALFORMED),
         };
         Ok(Some((key >> 3, field)))
     }
 }
 
 /// The revision in a response's header, or 0 if there is no header.
-pub(crate) fn revision(response: &[u8]) -> Result<i64, Malformed> {
+pub(crate) fn revision(response: &[u8]) -> Result<i64, Violation> {
     let mut fields = Fields(response);
     while let Some(field) = fields.next()? {
         if let (1, Field::Bytes(header)) = field {
@@ -58,7 +81,7 @@ pub(crate) fn revision(response: &[u8]) -> Result<i64, Malformed> {
     Ok(0)
 }
 
-pub(crate) fn header_revision(header: &[u8]) -> Result<i64, Malformed> {
+pub(crate) fn header_revision(header: &[u8]) -> Result<i64, Violation> {
     let mut fields = Fields(header);
     let mut revision = 0;
     while let Some(field) = fields.next()? {
@@ -77,26 +100,35 @@ pub(crate) struct Range<'b> {
     pub(crate) count: i64,
     pub(crate) more: bool,
     /// The first and the last key returned.
-    pub(crate) first: &'b [u8],
+    pub(crate) first: Kv<'b>,
     pub(crate) last: &'b [u8],
     /// The keys are strictly ascending.
     pub(crate) is_sorted: bool,
 }
 
-pub(crate) fn range(response: &[u8]) -> Result<Range<'_>, Malformed> {
+pub(crate) fn range(response: &[u8]) -> Result<Range<'_>, Violation> {
+    range_with(response, |_| Ok(()))
+}
+
+/// Also calls `check` for each key.
+pub(super) fn range_with<'b>(
+    response: &'b [u8],
+    mut check: impl FnMut(Kv<'b>) -> Result<(), Violation>,
+) -> Result<Range<'b>, Violation> {
     let mut range = Range { is_sorted: true, ..Range::default() };
     let mut fields = Fields(response);
     while let Some(field) = fields.next()? {
         match field {
             (1, Field::Bytes(header)) => range.revision = header_revision(header)?,
             (2, Field::Bytes(kv)) => {
-                let key = key_of(kv)?;
+                let kv = Kv::read(kv)?;
+                check(kv)?;
                 if range.kvs == 0 {
-                    range.first = key;
+                    range.first = kv;
                 } else {
-                    range.is_sorted &= range.last < key;
+                    range.is_sorted &= range.last < kv.key;
                 }
-                range.last = key;
+                range.last = kv.key;
                 range.kvs += 1;
             }
             (3, Field::Number(more)) => range.more = more != 0,
@@ -107,36 +139,30 @@ pub(crate) fn range(response: &[u8]) -> Result<Range<'_>, Malformed> {
     Ok(range)
 }
 
-fn key_of(kv: &[u8]) -> Result<&[u8], Malformed> {
-    let mut fields = Fields(kv);
-    while let Some(field) = fields.next()? {
-        if let (1, Field::Bytes(key)) = field {
-            return Ok(key);
-        }
-    }
-    Ok(&[])
-}
-
 /// A `TxnResponse`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Txn {
-    pub(crate) revision: i64,
-    pub(crate) succeeded: bool,
-    pub(crate) responses: u64,
-    /// At least one read found a key.
-    pub(crate) has_found: bool,
+pub(super) struct Txn {
+    pub(super) revision: i64,
+    pub(super) succeeded: bool,
+    pub(super) responses: usize,
 }
 
-pub(crate) fn txn(response: &[u8]) -> Result<Txn, Malformed> {
+/// Calls `check` with the index and the `RangeResponse` of each read.
+pub(super) fn txn<'b>(
+    response: &'b [u8],
+    mut check: impl FnMut(usize, &'b [u8]) -> Result<(), Violation>,
+) -> Result<Txn, Violation> {
     let mut txn = Txn::default();
     let mut fields = Fields(response);
     while let Some(field) = fields.next()? {
         match field {
             (1, Field::Bytes(header)) => txn.revision = header_revision(header)?,
             (2, Field::Number(succeeded)) => txn.succeeded = succeeded != 0,
-            (3, Field::Bytes(response)) => {
+            (3, Field::Bytes(operation)) => {
+                if let Some((1, Field::Bytes(range))) = Fields(operation).next()? {
+                    check(txn.responses, range)?;
+                }
                 txn.responses += 1;
-                txn.has_found = txn.has_found || finds(response)?;
             }
             _ => {}
         }
@@ -144,20 +170,11 @@ pub(crate) fn txn(response: &[u8]) -> Result<Txn, Malformed> {
     Ok(txn)
 }
 
-/// Whether a `ResponseOp` is a read that found a key.
-fn finds(response: &[u8]) -> Result<bool, Malformed> {
-    match Fields(response).next()? {
-        Some((1, Field::Bytes(range))) => {
-            let mut fields = Fields(range);
-            while let Some(field) = fields.next()? {
-                if let (4, Field::Number(count)) = field {
-                    return Ok(count != 0);
-                }
-            }
-            Ok(false)
-        }
-        _ => Ok(false),
-    }
+/// A transaction with at most one read, and the key that it has found.
+pub(super) fn txn_of_one(response: &[u8]) -> Result<(Txn, Option<Kv<'_>>), Violation> {
+    let mut found = None;
+    let txn = txn(response, |_, read| range(read).map(|range| found = Some(range.first)))?;
+    Ok((txn, found))
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -170,7 +187,7 @@ pub(crate) struct Kv<'b> {
 }
 
 impl<'b> Kv<'b> {
-    pub(crate) fn read(message: &'b [u8]) -> Result<Kv<'b>, Malformed> {
+    pub(crate) fn read(message: &'b [u8]) -> Result<Kv<'b>, Violation> {
         let mut kv = Kv::default();
         let mut fields = Fields(message);
         while let Some(field) = fields.next()? {
@@ -217,37 +234,30 @@ mod tests {
         let sorted = RangeResponse { header: header(), kvs, more: true, count: 9 }.encode_to_vec();
         let read = range(&sorted).unwrap();
         assert_eq!((read.revision, read.kvs, read.count, read.more), (123_456, 3, 9, true));
-        assert_eq!((read.first, read.last, read.is_sorted), (&b"a"[..], &b"c"[..], true));
+        assert_eq!((read.first.key, read.last, read.is_sorted), (&b"a"[..], &b"c"[..], true));
         let twice = RangeResponse { kvs: vec![kv("b"), kv("b")], ..RangeResponse::default() }.encode_to_vec();
         assert!(!range(&twice).unwrap().is_sorted);
         let responses = vec![ResponseOp::default(), ResponseOp::default()];
         let response = TxnResponse { header: header(), succeeded: true, responses }.encode_to_vec();
-        let expected = Txn { revision: 123_456, succeeded: true, responses: 2, has_found: false };
-        assert_eq!(txn(&response), Ok(expected));
+        let expected = Txn { revision: 123_456, succeeded: true, responses: 2 };
+        assert_eq!(txn_of_one(&response), Ok((expected, None)));
         let read = |count| ResponseOp {
-            response: Some(Response::ResponseRange(RangeResponse {
-                header: header(),
-                count,
-                ..RangeResponse::default()
-            })),
+            response: Some(Response::ResponseRange(RangeResponse { count, ..RangeResponse::default() })),
         };
-        let found = |counts: [i64; 2]| {
-            let responses = counts.map(read).to_vec();
-            txn(&TxnResponse { header: header(), succeeded: true, responses }.encode_to_vec())
-                .unwrap()
-                .has_found
-        };
-        assert_eq!([found([0, 0]), found([0, 3])], [false, true]);
+        let (responses, mut counts) = ([0, 3].map(read).to_vec(), Vec::new());
+        let response = TxnResponse { header: header(), succeeded: true, responses }.encode_to_vec();
+        txn(&response, |index, read| range(read).map(|range| counts.push((index, range.count)))).unwrap();
+        assert_eq!(counts, [(0, 0), (1, 3)]);
     }
 
     #[test]
     fn truncated_input_never_panics() {
         let put = PutResponse { header: header(), prev_kv: Some(kv("a")) }.encode_to_vec();
         for length in 1..put.len() {
-            let _ = (revision(&put[..length]), range(&put[..length]), txn(&put[..length]));
+            let _ = (revision(&put[..length]), range(&put[..length]), txn_of_one(&put[..length]));
         }
-        assert_eq!(revision(&put[..5]), Err(Malformed));
-        assert_eq!(revision(&[0xff; 20]), Err(Malformed));
+        assert_eq!(revision(&put[..5]), Err(MALFORMED));
+        assert_eq!(revision(&[0xff; 20]), Err(MALFORMED));
         assert_eq!(revision(&[]), Ok(0));
     }
 }

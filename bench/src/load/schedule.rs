@@ -5,32 +5,48 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
 
-use super::plan::Pace;
 use crate::error::{Error, Result};
 use crate::measure::{Arrivals, units};
+use crate::runner::Schedule;
 
-/// The start times that all threads share.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Clock {
-    /// The start of the warm-up.
-    pub(super) begin: Instant,
-    pub(super) start: Instant,
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Pace {
+    /// As soon as the previous one completes.
+    Closed,
+    /// At a given rate, at random or fixed intervals.
+    Open { per_second: f64, is_fixed: bool },
+}
+
+/// When the load ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Total(u64),
+    After(Duration),
+}
+
+impl End {
+    /// That of a closed loop without a warm-up.
+    pub(super) fn schedule(self) -> Schedule {
+        match self {
+            End::Total(calls) => Schedule { calls, ..Schedule::UNBOUNDED },
+            End::After(time) => Schedule::lasting(time),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RngPurpose {
     Requests,
-    Values,
     Arrivals,
 }
 
-const PURPOSES: u64 = 3;
+const PURPOSES: u64 = 2;
 
 pub(crate) fn random(seed: u64, thread: usize, purpose: RngPurpose) -> ChaCha8Rng {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -132,14 +148,14 @@ mod tests {
         let mut first = BTreeSet::new();
         for seed in 5..9 {
             for thread in 0..4 {
-                for purpose in [RngPurpose::Requests, RngPurpose::Values, RngPurpose::Arrivals] {
+                for purpose in [RngPurpose::Requests, RngPurpose::Arrivals] {
                     let drawn = random(seed, thread, purpose).random::<u64>();
                     assert!(first.insert(drawn), "seed {seed}, thread {thread}, {purpose:?}");
                 }
             }
         }
         let again = |purpose| random(5, 1, purpose).random::<u64>();
-        assert_eq!(again(RngPurpose::Values), again(RngPurpose::Values));
+        assert_eq!(again(RngPurpose::Arrivals), again(RngPurpose::Arrivals));
     }
 
     #[test]

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::document::Document;
 use super::limit::Limit;
-use super::plan::{End, Pace, Plan};
+use super::plan::Plan;
+use super::schedule::{End, Pace};
 use crate::error::Result;
 use crate::measure::report::{Figure, Line, Lines, Scale, Section, Threshold};
 use crate::measure::{Align, Table, units};

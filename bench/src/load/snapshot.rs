@@ -19,15 +19,16 @@ use sha2::{Digest, Sha256};
 
 use super::arguments::rate;
 use super::document::Streamed;
-use super::driver::{Ending, ThreadResult, Transport};
-use super::plan::End;
-use super::response::{Field, Fields, Malformed};
-use super::schedule::Clock;
-use super::stats::{LiveLatencies, Stats};
-use super::workload::{Expected, MALFORMED, Put, RequestInfo, RequestSource, Success, Violation, Workload};
+use super::driver::{Ending, IDLE_TIMEOUT, ThreadResult, ThreadShare, Transport};
+use super::job::calls::JobCalls;
+use super::response::{Field, Fields, Violation};
+use super::scenario::{Log, OpResult, Reply, Scenario, Step, Turn};
+use super::schedule::End;
+use crate::calls::wait;
 use crate::client::{Client, Event, Events, Failure, Method, Outcome, StreamId, Target};
 use crate::error::{Error, Result};
-use crate::measure::{Stop, cpu, parse_duration_or_zero, units};
+use crate::measure::{cpu, parse_duration_or_zero, units};
+use crate::runner::{POLL_INTERVAL, Schedule};
 
 /// Snapshot streams, optionally with concurrent puts.
 #[derive(Args, Clone, Debug)]
@@ -98,13 +99,10 @@ pub(super) fn probe(target: &Target) -> Result<()> {
     let mut client = Client::connect(target, target.endpoints.len())?;
     let mut events = Events::new();
     for connection in 0..target.endpoints.len() {
-        let stream = client.open(connection, Method::Snapshot, connection as u64);
-        client.send(stream, &[]);
-        client.finish(stream);
+        let stream = request_snapshot(&mut client, connection);
         let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
-            let polled = client.poll(deadline, &mut events);
-            polled.map_err(|error| Error::Wrong(format!("cannot wait for responses: {error}")))?;
+            wait(&mut client, deadline, &mut events)?;
             match events.iter().find(|event| event.connection == connection).map(|event| event.outcome) {
                 None => {}
                 Some(Outcome::Failed(failure)) => {
@@ -121,49 +119,53 @@ pub(super) fn probe(target: &Target) -> Result<()> {
     Ok(())
 }
 
+fn request_snapshot(client: &mut Client, connection: usize) -> StreamId {
+    let stream = client.open(connection, Method::Snapshot, connection as u64);
+    // A `SnapshotRequest` has no fields.
+    client.send(stream, &[]);
+    client.finish(stream);
+    stream
+}
+
 /// Puts that are classified by whether a snapshot was in progress when they were sent.
 pub(super) struct BackgroundPuts {
-    put: Put,
+    puts: JobCalls,
     load: SnapshotLoad,
+    /// That of each client's put.
+    kinds: Vec<usize>,
 }
 
 impl BackgroundPuts {
-    pub(super) fn new(source: RequestSource, load: SnapshotLoad) -> BackgroundPuts {
-        BackgroundPuts { put: Put::new(source), load }
+    pub(super) fn new(puts: JobCalls, load: SnapshotLoad, clients: usize) -> BackgroundPuts {
+        BackgroundPuts { puts, load, kinds: vec![PUT_ALONE; clients] }
     }
 }
 
-impl Workload for BackgroundPuts {
+impl Scenario for BackgroundPuts {
     fn kinds(&self) -> &'static [&'static str] {
         self.load.kinds()
     }
 
-    fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> RequestInfo {
+    fn begin(&mut self, grpc: &mut Client, turn: Turn) {
         // Relaxed is enough, because the value only selects a row of the results.
         let is_alone = self.load.running.load(Ordering::Relaxed) == 0;
-        RequestInfo { kind: if is_alone { PUT_ALONE } else { PUT_DURING }, ..self.put.next(message, key) }
+        self.kinds[turn.client] = if is_alone { PUT_ALONE } else { PUT_DURING };
+        self.puts.begin(grpc, turn);
     }
 
-    fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
-        self.put.check(expected, response)
+    fn on_reply(&mut self, grpc: &mut Client, reply: Reply<'_>, log: &mut Log) -> OpResult {
+        self.puts.on_reply(grpc, reply, log).map(|_| Step::Success(self.kinds[reply.client]))
     }
 }
 
-/// How often the loop checks for Ctrl-C and the end of the load.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The server counts as lost if it sends nothing for this long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The streams, each on its own connection.
-/// Reads concurrent snapshot streams on one thread.
+/// Reads concurrent snapshot streams on one thread, each on its own connection.
 pub(super) struct Streams<'a> {
     client: &'a mut Client,
     load: &'a SnapshotLoad,
-    clock: Clock,
-    end: End,
+    /// It has the number of snapshots that are still to be started.
+    schedule: Schedule,
     readers: Vec<Option<Reader>>,
-    left: u64,
-    stats: Stats,
+    log: Log,
     received_bytes: u64,
     lost: Option<String>,
 }
@@ -176,126 +178,102 @@ struct Reader {
 }
 
 impl<'a> Streams<'a> {
-    /// `client` must have one connection per stream.
-    pub(super) fn new(client: &'a mut Client, load: &'a SnapshotLoad, end: End, clock: Clock) -> Streams<'a> {
-        let mut stats = Stats::new(load.kinds());
-        stats.headline = Some(SNAPSHOT);
-        let left = match end {
-            End::Total(total) => total,
-            End::After(_) => u64::MAX,
-        };
-        let readers = (0..load.streams).map(|_| None).collect();
-        Streams { client, load, clock, end, readers, left, stats, received_bytes: 0, lost: None }
-    }
-
-    /// Starts snapshots until the end of the load, and reads each to completion.
-    pub(super) fn run(mut self, stop: &Stop, shown: &LiveLatencies) -> Result<ThreadResult> {
-        let first = self.clock.start + self.load.alone;
-        let mut events = Events::new();
+    /// Starts snapshots until the end of the load, and reads each to completion. `client` must have one connection per
+    /// stream.
+    pub(super) fn run(
+        client: &'a mut Client,
+        load: &'a SnapshotLoad,
+        share: ThreadShare<'_>,
+    ) -> Result<ThreadResult> {
+        let ThreadShare { schedule, ready, stop, shown, .. } = share;
+        let mut log = Log::new(load.kinds(), ready()? + schedule.warm_up);
+        log.stats.headline = Some(SNAPSHOT);
+        let (first, mut events) = (log.start + load.alone, Events::new());
         while Instant::now() < first && stop.check().is_ok() {
-            self.client.wait_for_events(first.min(Instant::now() + POLL_INTERVAL), &mut events)?;
+            wait(client, first.min(Instant::now() + POLL_INTERVAL), &mut events)?;
         }
-        let cpu_before = cpu::of_thread();
-        let mut last_response_at = Instant::now();
+        let readers = (0..load.streams).map(|_| None).collect();
+        let mut streams = Streams { client, load, schedule, readers, log, received_bytes: 0, lost: None };
+        let (cpu_before, mut last_response_at) = (cpu::of_thread(), Instant::now());
         let ending = loop {
             if stop.check().is_err() {
                 break Ending::Interrupted;
             }
-            self.begin_all();
-            if self.readers.iter().all(Option::is_none) {
-                break self.lost.take().map_or(Ending::Complete, Ending::Lost);
+            streams.begin_all();
+            if streams.readers.iter().all(Option::is_none) {
+                break streams.lost.take().map_or(Ending::Complete, Ending::Lost);
             }
             if last_response_at.elapsed() > IDLE_TIMEOUT {
                 break Ending::Lost(format!("no data for {IDLE_TIMEOUT:?}"));
             }
-            self.client.wait_for_events(Instant::now() + POLL_INTERVAL, &mut events)?;
+            wait(streams.client, Instant::now() + POLL_INTERVAL, &mut events)?;
             for event in events.iter() {
                 last_response_at = event.at;
-                self.on_event(&event);
+                streams.on_event(&event);
             }
-            self.stats.show(shown);
+            streams.log.stats.show(shown);
         };
-        for reader in self.readers.iter_mut().filter_map(Option::take) {
-            self.client.cancel(reader.stream);
-        }
-        self.load.running.store(0, Ordering::Relaxed);
-        let (bytes, seconds) =
-            (self.received_bytes, last_response_at.saturating_duration_since(first).as_secs_f64());
-        self.stats.streamed =
+        let Streams { client, readers, log: Log { mut stats, .. }, received_bytes: bytes, .. } = streams;
+        readers.into_iter().flatten().for_each(|reader| client.cancel(reader.stream));
+        load.running.store(0, Ordering::Relaxed);
+        let seconds = (last_response_at - first).as_secs_f64();
+        stats.streamed =
             Some(Streamed { bytes, seconds, bytes_per_second: bytes as f64 / seconds.max(1e-9) });
-        let connections = 0..self.client.connections();
-        self.stats.lost_connections = connections.filter(|one| !self.client.is_alive(*one)).count() as u64;
-        Ok(ThreadResult { stats: self.stats, ending, cpu: cpu::of_thread().saturating_sub(cpu_before) })
+        stats.lost_connections = client.lost_connections() as u64;
+        Ok(ThreadResult { stats, ending, cpu: cpu::of_thread().saturating_sub(cpu_before) })
     }
 
     /// Starts a snapshot on each idle connection, unless the load has ended.
     fn begin_all(&mut self) {
         for (connection, reader) in self.readers.iter_mut().enumerate() {
             let now = Instant::now();
-            let is_ending = match self.end {
-                End::Total(_) => self.left == 0,
-                End::After(duration) => now >= self.clock.start + duration,
-            };
-            if reader.is_some() || is_ending || !self.client.is_alive(connection) {
-                continue;
+            if reader.is_none()
+                && self.client.is_alive(connection)
+                && self.schedule.includes(now, self.log.start)
+            {
+                self.schedule.calls -= 1;
+                self.load.running.fetch_add(1, Ordering::Relaxed);
+                let stream = request_snapshot(self.client, connection);
+                *reader =
+                    Some(Reader { stream, begun: now, has_first_byte: false, check: Verifier::default() });
             }
-            self.left -= 1;
-            self.load.running.fetch_add(1, Ordering::Relaxed);
-            let stream = self.client.open(connection, Method::Snapshot, connection as u64);
-            // A `SnapshotRequest` has no fields.
-            self.client.send(stream, &[]);
-            self.client.finish(stream);
-            *reader = Some(Reader { stream, begun: now, has_first_byte: false, check: Verifier::default() });
         }
     }
 
     fn on_event(&mut self, event: &Event<'_>) {
-        let since = |at: Instant| at.saturating_duration_since(self.clock.start);
-        let at = event.tag as usize;
+        let slot = &mut self.readers[event.tag as usize];
         // Ignore data that was in flight when the stream was canceled.
-        let Some(reader) = &mut self.readers[at] else { return };
-        let (begun, now) = (since(reader.begun), since(event.at));
-        let result: Result<(), Violation> = match event.outcome {
+        let Some(Reader { stream, begun, has_first_byte, check }) = slot else { return };
+        let mut success = |kind| self.log.success(kind, *begun, *begun, event.at);
+        let result = match event.outcome {
             Outcome::Message(message) => {
-                if !reader.has_first_byte {
-                    reader.has_first_byte = true;
-                    self.stats.success(FIRST_BYTE, begun, now);
+                if !std::mem::replace(has_first_byte, true) {
+                    success(FIRST_BYTE);
                 }
-                match reader.check.message(message) {
-                    Ok(bytes) => {
-                        self.received_bytes += bytes;
-                        return;
-                    }
+                match check.message(message) {
+                    Ok(bytes) => return self.received_bytes += bytes,
                     Err(why) => Err(why),
                 }
             }
-            Outcome::Ended => std::mem::take(&mut reader.check).end(),
+            Outcome::Ended => std::mem::take(check).end().map(|()| success(SNAPSHOT)),
             Outcome::Failed(Failure::TokenReplaced) => {
-                self.left += 1;
-                return self.finish_stream(at);
+                self.schedule.calls += 1;
+                Ok(())
             }
             Outcome::Failed(failure) => {
-                self.stats.failure(&failure.to_string(), now);
+                self.log.failure(&failure.to_string(), event.at);
                 if failure.is_lost() {
                     self.lost = Some(failure.to_string());
                 }
-                return self.finish_stream(at);
+                Ok(())
             }
             Outcome::Response(_) => unreachable!("only streams are opened"),
         };
-        match result {
-            Ok(()) => self.stats.success(SNAPSHOT, begun, now),
-            Err(why) => {
-                self.client.cancel(reader.stream);
-                self.stats.failure(why, now);
-                self.stats.wrong += 1;
-            }
+        if let Err(why) = result {
+            self.client.cancel(*stream);
+            self.log.wrong(why, event.at);
         }
-        self.finish_stream(at);
-    }
-
-    fn finish_stream(&mut self, at: usize) {
-        self.readers[at] = None;
+        *slot = None;
         self.load.running.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -322,7 +300,7 @@ impl Verifier {
     fn message(&mut self, message: &[u8]) -> Result<u64, Violation> {
         let (mut remaining, mut blob) = (0, &[][..]);
         let mut fields = Fields(message);
-        while let Some(field) = fields.next().map_err(|Malformed| MALFORMED)? {
+        while let Some(field) = fields.next()? {
             match field {
                 (2, Field::Number(number)) => remaining = number,
                 (3, Field::Bytes(bytes)) => blob = bytes,

@@ -5,9 +5,12 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
+
 use super::document::Streamed;
 use super::limit::ThreadUsage;
 use crate::measure::{Latencies, Timeline};
+use crate::runner::CATCH_UP_TIMEOUT;
 
 /// Failures are counted by message. This limits the distinct messages, which the server controls.
 const MAX_FAILURE_TEXTS: usize = 50;
@@ -52,23 +55,21 @@ impl Stats {
         Stats { kinds: kinds.iter().copied().zip(timelines).collect(), duration, ..Stats::default() }
     }
 
-    /// Records a success. Times are relative to the start of the measurement.
-    pub(crate) fn success(&mut self, kind: usize, started: Duration, completed_at: Duration) {
-        self.equal_successes(kind, (started, completed_at), 1);
-    }
-
-    /// Records `count` successes with the same start and end.
-    pub(super) fn equal_successes(
+    /// Records `count` successes with the same times, which are relative to the start of the measurement.
+    pub(super) fn successes_at(
         &mut self,
         kind: usize,
-        (started, completed_at): (Duration, Duration),
+        started: Duration,
+        completed_at: Duration,
         count: u64,
     ) {
         let latency = completed_at.saturating_sub(started);
         self.kinds[kind].1.record_many_at(started, latency, count);
-        if self.headline.is_none_or(|headline| headline == kind) && !self.secondary.contains(&kind) {
+        if self.is_primary(kind) {
             self.recent.record_many(latency, count);
-            add_at(&mut self.completed, completed_at.as_secs() as usize, count);
+            let second = completed_at.as_secs() as usize;
+            self.completed.resize(self.completed.len().max(second + 1), 0);
+            self.completed[second] += count;
         }
         self.duration = self.duration.max(completed_at);
     }
@@ -104,6 +105,16 @@ impl Stats {
         }
     }
 
+    /// Records the requests of an open loop that were given up, because the target is too far behind.
+    pub(super) fn add_unsent(&mut self, count: u64) {
+        let text = format!(
+            "never sent: no client became free within {CATCH_UP_TIMEOUT:?} after the end of the load"
+        );
+        if count > 0 {
+            self.add_failures(&text, count);
+        }
+    }
+
     /// Adds the statistics of another thread with the same start.
     pub(crate) fn merge(&mut self, other: &Stats) {
         for ((_, mine), (_, theirs)) in self.kinds.iter_mut().zip(&other.kinds) {
@@ -112,19 +123,12 @@ impl Stats {
         for (text, count) in &other.failures {
             self.add_failures(text, *count);
         }
-        other
-            .completed
-            .iter()
-            .enumerate()
-            .for_each(|(second, count)| add_at(&mut self.completed, second, *count));
+        add_counts(&mut self.completed, &other.completed);
         self.usage = self.usage.busier(other.usage);
         self.wrong += other.wrong;
         self.lost_connections += other.lost_connections;
         self.duration = self.duration.max(other.duration);
         self.headline = self.headline.or(other.headline);
-        if self.secondary.is_empty() {
-            self.secondary = other.secondary;
-        }
         for (kind, duration) in &other.before {
             let mine = self.before.entry(*kind).or_default();
             *mine = (*mine).max(*duration);
@@ -141,11 +145,17 @@ impl Stats {
         *self.counts.entry(what).or_default() += more;
     }
 
-    /// The kinds that count toward the overall throughput and latency.
+    /// Whether a kind counts toward the overall throughput and latency.
+    fn is_primary(&self, kind: usize) -> bool {
+        self.headline.is_none_or(|headline| headline == kind) && !self.secondary.contains(&kind)
+    }
+
     fn primary(&self) -> impl Iterator<Item = &Timeline> {
-        let all = self.kinds.iter().enumerate();
-        let primary = |at: &usize| self.headline.is_none_or(|one| one == *at) && !self.secondary.contains(at);
-        all.filter(move |(at, _)| primary(at)).map(|(_, (_, timeline))| timeline)
+        self.kinds
+            .iter()
+            .enumerate()
+            .filter(|(kind, _)| self.is_primary(*kind))
+            .map(|(_, (_, timeline))| timeline)
     }
 
     pub(crate) fn kinds(&self) -> impl Iterator<Item = (&'static str, &Timeline)> {
@@ -172,9 +182,9 @@ impl Stats {
     }
 }
 
-pub(super) fn add_at(counts: &mut Vec<u64>, index: usize, count: u64) {
-    counts.resize(counts.len().max(index + 1), 0);
-    counts[index] = counts[index].saturating_add(count);
+pub(super) fn add_counts(sums: &mut Vec<u64>, more: &[u64]) {
+    sums.resize(sums.len().max(more.len()), 0);
+    sums.iter_mut().zip(more).for_each(|(sum, count)| *sum = sum.saturating_add(*count));
 }
 
 /// One load thread's latencies for the progress line. It only hands off its samples, and the main thread computes the
@@ -197,7 +207,7 @@ impl LiveLatencies {
 
     /// Moves the slot's samples into `sum`.
     pub(super) fn collect(&self, sum: &mut Latencies) {
-        let mut slot = self.slot.lock().expect("the lock is not poisoned");
+        let mut slot = lock(&self.slot);
         if slot.count() > 0 {
             sum.merge(&slot);
             *slot = Latencies::new();
@@ -218,7 +228,7 @@ pub(crate) struct Trace {
 
 impl Trace {
     pub(super) fn requests(&self) -> MutexGuard<'_, Vec<Request>> {
-        self.requests.lock().expect("the lock is not poisoned")
+        lock(&self.requests)
     }
 
     /// The requests of this kind that were due in `period`.
@@ -241,8 +251,8 @@ mod tests {
     fn counts_all_results_and_limits_failure_texts() {
         let mut stats = Stats::new(&["a", "b"]);
         let ms = Duration::from_millis;
-        stats.success(0, ms(10), ms(15));
-        stats.success(1, ms(10), ms(1500));
+        stats.successes_at(0, ms(10), ms(15), 1);
+        stats.successes_at(1, ms(10), ms(1500), 1);
         for number in 0..100 {
             stats.failure(&format!("failure {number}"), ms(20));
             stats.failure("failure 0", ms(20));

@@ -8,8 +8,8 @@ use prost::Message;
 use server_base::prefix::end_of;
 
 use super::{Check, CheckError};
-use crate::calls::{CallResult, CallSource, Login, NextCall, drive};
-use crate::client::{Client, Failure, Method, Target, call_unary};
+use crate::calls::{Login, call_once};
+use crate::client::{Client, Method, Target, call_unary};
 use crate::error::{Error, Result};
 use crate::load::check_store;
 use crate::measure::{PanicCleanup, Stop, print_line};
@@ -81,31 +81,7 @@ pub(crate) fn slow_call<A: Message + Default>(
     request: &impl Message,
     what: &str,
 ) -> Result<A> {
-    let mut one = OneCall { method, request: Some(request.encode_to_vec()), response: None };
-    drive(&mut Client::connect(&target.only(endpoint), 1)?, 1, &Stop::default(), login, &mut one)?;
-    let response = match one.response {
-        Some(Ok(bytes)) => A::decode(&bytes[..]).map_err(|_| "its response is malformed".to_owned()),
-        Some(Err(failure)) => Err(failure.to_string()),
-        None => Err("no response".to_owned()),
-    };
+    let mut client = Client::connect(&target.only(endpoint), 1)?;
+    let response = call_once(&mut client, &Stop::default(), login, method, request)?;
     response.map_err(|why| Error::Wrong(format!("cannot {what}: {why}")))
-}
-
-struct OneCall {
-    method: Method,
-    request: Option<Vec<u8>>,
-    response: Option<Result<Vec<u8>, Failure>>,
-}
-
-impl CallSource for OneCall {
-    fn next(&mut self, _: usize, _: std::time::Instant, message: &mut Vec<u8>) -> Result<NextCall> {
-        let Some(request) = self.request.take() else { return Ok(NextCall::End) };
-        message.extend(request);
-        Ok(NextCall::Call(self.method))
-    }
-
-    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
-        self.response = Some(done.response.map(<[u8]>::to_vec).map_err(Clone::clone));
-        Ok(())
-    }
 }

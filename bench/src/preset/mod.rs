@@ -219,38 +219,33 @@ impl Check<'_> {
         progress.stage(stage);
         let mut puts = Puts::new(&self.request.prefix, sizes, self.size.clients, pace, &mut progress);
         let driven = drive(&mut client, self.size.clients, &self.stop, Some(self.login), &mut puts);
-        (puts.stats(), driven)
+        (puts.stats, driven)
     }
 }
 
 /// The output lines in etcd's exact wording, and whether the check passed.
 fn verdict_lines(stats: &PutStats, wanted: u32) -> (Vec<String>, bool) {
     let mut lines = stats.error_lines();
-    let mut ok = lines.is_empty();
     // If the server was lost, the rest of the planned duration counts too.
     let duration = if stats.lost().is_some() { stats.duration.max(PERF_DURATION) } else { stats.duration };
     let per_second = stats.latencies.count() as f64 / duration.as_secs_f64().max(1e-9);
     let shown = per_second as u64 + 1;
-    if per_second / f64::from(wanted) <= MIN_RATE_RATIO {
-        lines.push(format!("FAIL: Throughput too low: {shown} writes/s"));
-        ok = false;
-    } else {
-        lines.push(format!("PASS: Throughput is {shown} writes/s"));
-    }
-    let longest = stats.latencies.max().as_secs_f64();
-    if longest > MAX_LATENCY {
-        lines.push(format!("Slowest request took too long: {longest:.6}s"));
-        ok = false;
-    } else {
-        lines.push(format!("PASS: Slowest request took {longest:.6}s"));
-    }
-    let deviation = stats.deviation();
-    if deviation > MAX_DEVIATION {
-        lines.push(format!("Stddev too high: {deviation:.6}s"));
-        ok = false;
-    } else {
-        lines.push(format!("PASS: Stddev is {deviation:.6}s"));
-    }
+    let (longest, deviation) = (stats.latencies.max().as_secs_f64(), stats.deviation());
+    let is_fast = per_second / f64::from(wanted) > MIN_RATE_RATIO;
+    let checks = [
+        (is_fast, "PASS: Throughput is", "FAIL: Throughput too low:", format!("{shown} writes/s")),
+        (
+            longest <= MAX_LATENCY,
+            "PASS: Slowest request took",
+            "Slowest request took too long:",
+            format!("{longest:.6}s"),
+        ),
+        (deviation <= MAX_DEVIATION, "PASS: Stddev is", "Stddev too high:", format!("{deviation:.6}s")),
+    ];
+    let ok = lines.is_empty() && checks.iter().all(|check| check.0);
+    lines.extend(
+        checks.map(|(is_met, met, missed, figure)| format!("{} {figure}", if is_met { met } else { missed })),
+    );
     lines.push(if ok { "PASS" } else { "FAIL" }.to_owned());
     (lines, ok)
 }
@@ -294,7 +289,7 @@ mod tests {
             let at = sent + Duration::from_millis(1);
             puts.done(CallResult { client: 0, sent, at, response: Ok(&[]) }).unwrap();
         }
-        let mut stats = puts.stats();
+        let mut stats = puts.stats;
         stats.duration = Duration::from_secs(1);
         verdict_lines(&stats, wanted)
     }

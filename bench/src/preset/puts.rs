@@ -11,8 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::calls::{CallResult, CallSource, NextCall};
 use crate::client::Method;
 use crate::error::{Error, Result};
-use crate::measure;
-use crate::measure::{Latencies, Progress};
+use crate::measure::{Latencies, Progress, Summary, units};
 
 /// When puts are sent, and when they stop.
 pub(super) enum Pace {
@@ -36,7 +35,7 @@ pub(super) struct Puts<'a> {
     /// The due time of each client's current put.
     intended: Vec<Instant>,
     progress: &'a mut Progress,
-    stats: PutStats,
+    pub(super) stats: PutStats,
 }
 
 #[derive(Default)]
@@ -47,13 +46,11 @@ pub(super) struct PutStats {
     intended: Latencies,
     /// Puts that were due but never sent, because the queue (one slot per client) was full.
     skipped: u64,
-    /// The sum of the latencies in seconds, for the standard deviation.
-    sum: f64,
-    sum_of_squares: f64,
     pub(super) errors: BTreeMap<String, u64>,
     /// From the first put to the last response.
     pub(super) duration: Duration,
-    is_lost: bool,
+    /// The failure with which a connection was first lost.
+    lost: Option<String>,
 }
 
 impl<'a> Puts<'a> {
@@ -89,11 +86,6 @@ impl<'a> Puts<'a> {
         }
     }
 
-    /// Call it after all puts have completed.
-    pub(super) fn stats(self) -> PutStats {
-        self.stats
-    }
-
     fn write(&mut self, message: &mut Vec<u8>) {
         // Encoded like Go's `binary.PutVarint`: at most ten bytes, and the rest stay zero.
         let mut number = self.random.random::<u64>();
@@ -109,7 +101,7 @@ impl<'a> Puts<'a> {
 
 impl CallSource for Puts<'_> {
     fn next(&mut self, client: usize, now: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
-        if self.stats.is_lost {
+        if self.stats.lost.is_some() {
             return Ok(NextCall::End);
         }
         let share = match self.pace {
@@ -122,8 +114,8 @@ impl CallSource for Puts<'_> {
         };
         let latencies = &self.stats.latencies;
         self.progress.update_text(share, || {
-            let p99 = measure::units::micros(latencies.micros(0.99));
-            format!("{} puts, p99 {p99}", measure::units::number(latencies.count() as f64))
+            let p99 = units::micros(latencies.micros(0.99));
+            format!("{} puts, p99 {p99}", units::number(latencies.count() as f64))
         });
         self.intended[client] = now;
         if let Pace::Every { interval, .. } = self.pace {
@@ -150,14 +142,13 @@ impl CallSource for Puts<'_> {
         stats.duration = done.at - self.begun;
         match done.response {
             Ok(_) => {
-                let latency = done.at.saturating_duration_since(done.sent);
-                stats.latencies.record(latency);
+                stats.latencies.record(done.at - done.sent);
                 stats.intended.record(done.at.saturating_duration_since(self.intended[done.client]));
-                stats.sum += latency.as_secs_f64();
-                stats.sum_of_squares += latency.as_secs_f64().powi(2);
             }
             Err(failure) => {
-                stats.is_lost |= failure.is_lost();
+                if failure.is_lost() {
+                    stats.lost.get_or_insert(failure.to_string());
+                }
                 *stats.errors.entry(failure.to_string()).or_default() += 1;
             }
         }
@@ -168,14 +159,10 @@ impl CallSource for Puts<'_> {
 impl PutStats {
     /// An error if the server was lost.
     pub(super) fn lost(&self) -> Option<Error> {
-        let message = self.errors.keys().find(|message| message.starts_with("connection lost"));
-        self.is_lost.then(|| {
-            let count = measure::units::number(self.latencies.count() as f64);
-            let why = message.map_or("connection lost", String::as_str);
-            Error::ServerLost(format!(
-                "the server was lost after {count} puts: {why}; the results are partial"
-            ))
-        })
+        let (why, count) = (self.lost.as_ref()?, units::number(self.latencies.count() as f64));
+        Some(Error::ServerLost(format!(
+            "the server was lost after {count} puts: {why}; the results are partial"
+        )))
     }
 
     /// The throughput from the first put to the last response.
@@ -185,14 +172,12 @@ impl PutStats {
 
     /// The standard deviation of the latencies, in seconds.
     pub(super) fn deviation(&self) -> f64 {
-        let count = self.latencies.count().max(1) as f64;
-        let mean = self.sum / count;
-        (self.sum_of_squares / count - mean * mean).max(0.0).sqrt()
+        self.latencies.histogram().stdev() / 1e9
     }
 
     /// A line with the percentiles, which etcd's output lacks.
     pub(super) fn percentiles(&self) -> String {
-        let text = |summary: measure::Summary| {
+        let text = |summary: Summary| {
             let named = [
                 ("p50", summary.p50_us),
                 ("p90", summary.p90_us),
@@ -200,16 +185,16 @@ impl PutStats {
                 ("p99.9", summary.p999_us),
                 ("longest", summary.max_us),
             ];
-            named.map(|(name, us)| format!("{name} {}", measure::units::micros(us))).join(", ")
+            named.map(|(name, us)| format!("{name} {}", units::micros(us))).join(", ")
         };
         let mut message = format!(
             "{} puts: {}; from when they were due: {}",
-            measure::units::number(self.latencies.count() as f64),
+            units::number(self.latencies.count() as f64),
             text(self.latencies.summary()),
             text(self.intended.summary())
         );
         if self.skipped > 0 {
-            let skipped = measure::units::number(self.skipped as f64);
+            let skipped = units::number(self.skipped as f64);
             message.push_str(&format!(
                 "; another {skipped} puts were skipped because all clients were busy and the queue was full"
             ));
@@ -272,7 +257,7 @@ mod tests {
         assert_eq!(count(1030), 4);
         assert_eq!(count(1040), 1);
         // The puts due from 30 to 990 ms were skipped. Those from 1000 to 1030 ms were sent.
-        assert_eq!(puts.stats().skipped, 97);
+        assert_eq!(puts.stats.skipped, 97);
         let message = PutStats { skipped: 97, ..PutStats::default() }.percentiles();
         assert!(message.contains("another 97 puts were skipped"), "{message}");
         assert!(!PutStats::default().percentiles().contains("skipped"));
@@ -280,8 +265,8 @@ mod tests {
 
     #[test]
     fn computes_the_standard_deviation() {
-        let mut stats = PutStats { sum: 6.0, sum_of_squares: 14.0, ..PutStats::default() };
-        stats.latencies.record_many(Duration::from_secs(2), 3);
-        assert!((stats.deviation() - (2.0f64 / 3.0).sqrt()).abs() < 1e-9);
+        let mut stats = PutStats::default();
+        (1..=3).for_each(|seconds| stats.latencies.record(Duration::from_secs(seconds)));
+        assert!((stats.deviation() - (2.0f64 / 3.0).sqrt()).abs() < 1e-3);
     }
 }

@@ -28,9 +28,9 @@ use crate::error::{Error, Result};
 use crate::measure::{
     Stop, check_outputs, is_stream, note, open_output, parse_duration_or_zero, print_line, units,
 };
+use crate::runner::POLL_INTERVAL;
 
 const PAGE_KEYS: i64 = 200;
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A silent watch is checked this often, because a frozen or isolated member does not close it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);

@@ -29,7 +29,8 @@ pub(crate) const OWNER: DirOwner = DirOwner { program: "graven-bench", option: "
 pub(crate) const MAX_THREADS: usize = 4096;
 /// How long an open loop keeps working on its backlog after its end.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest delay before Ctrl-C is noticed.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// A shorter last sample is added to the one before it.
 const MIN_SAMPLE_SECONDS: f64 = 0.5;
@@ -97,6 +98,11 @@ impl Schedule {
 
     pub(crate) const fn lasting(time: Duration) -> Schedule {
         Schedule { warm_up: Duration::ZERO, time, calls: u64::MAX, written_bytes: u64::MAX, arrivals: None }
+    }
+
+    /// Whether a call that is due at `at` is part of a measurement from `start` on. `calls` are those that are left.
+    pub(crate) fn includes(&self, at: Instant, start: Instant) -> bool {
+        at < start || (at < start + self.time && self.calls > 0)
     }
 }
 
@@ -364,27 +370,26 @@ impl Run {
         let runnable_before = runnable_time();
         let begin = *self.begin.wait();
         let mut log = Log {
-            start: begin + self.schedule.warm_up,
+            start: self.schedule.warm_up,
             done: &self.done[number],
             results: &self.results[number % self.results.len()],
             latencies: Vec::with_capacity(LATENCIES_PER_LOCK),
         };
         let result = self.call_until_end(caller, begin, &mut log);
-        let duration = log.start.elapsed();
         let (seconds, runnable) = (begin.elapsed(), runnable_time().saturating_sub(runnable_before));
         let mut results = log.flush();
-        results.duration = results.duration.max(duration);
+        results.duration = results.duration.max(seconds.saturating_sub(self.schedule.warm_up));
         results.thread_seconds += seconds.as_secs_f64();
         results.runnable_seconds += runnable.min(seconds).as_secs_f64();
         result
     }
 
+    /// All times are relative to `begin`, because arithmetic on instants costs as much as reading the clock.
     fn call_until_end(&self, caller: &mut dyn Caller, begin: Instant, log: &mut Log<'_>) -> Result<()> {
         let end = log.start + self.schedule.time;
-        let (mut now, mut reserved, mut has_measured) = (Instant::now(), 0, false);
+        let (mut now, mut reserved, mut has_measured) = (begin.elapsed(), 0, false);
         loop {
-            let next =
-                |arrivals: &Mutex<Arrivals>| begin + lock(arrivals).next().expect("arrivals are endless");
+            let next = |arrivals: &Mutex<Arrivals>| lock(arrivals).next().expect("arrivals are endless");
             let due = self.arrivals.as_ref().map_or(now, next);
             if (has_measured || self.arrivals.is_some()) && due >= end {
                 break;
@@ -398,7 +403,7 @@ impl Run {
                 (reserved, has_measured) = (left, true);
             }
             if self.arrivals.is_some() {
-                if !self.sleep_until(due) {
+                if !self.sleep_until(begin + due) {
                     break;
                 }
                 if now >= end + CATCH_UP_TIMEOUT {
@@ -407,17 +412,17 @@ impl Run {
                 }
             }
             let Some(call) = caller.call()? else { break };
-            now = Instant::now();
+            now = begin.elapsed();
             if log.record(call, due, now) {
                 drop(log.flush());
-                now = Instant::now();
+                now = begin.elapsed();
             }
             if self.has_ended() {
                 break;
             }
         }
         while let Some(call) = caller.drain()? {
-            log.record(call, now, Instant::now());
+            log.record(call, now, begin.elapsed());
         }
         Ok(())
     }
@@ -439,7 +444,8 @@ impl Run {
 
 /// Records the calls of one thread.
 struct Log<'r> {
-    start: Instant,
+    /// The end of the warm-up.
+    start: Duration,
     done: &'r Done,
     results: &'r Mutex<Measured>,
     /// The kind, the due time after the start, and the latency.
@@ -448,12 +454,12 @@ struct Log<'r> {
 
 impl<'r> Log<'r> {
     /// Returns whether it is time to flush.
-    fn record(&mut self, call: Call, due: Instant, now: Instant) -> bool {
+    fn record(&mut self, call: Call, due: Duration, now: Duration) -> bool {
         // Only this thread writes them.
         self.done.calls.store(self.done.calls.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         self.done.keys.store(self.done.keys.load(Ordering::Relaxed) + call.keys, Ordering::Relaxed);
-        let Some(since) = due.checked_duration_since(self.start) else { return false };
-        self.latencies.push((call.kind, since, call.latency.unwrap_or_else(|| now - due)));
+        let Some(since) = due.checked_sub(self.start) else { return false };
+        self.latencies.push((call.kind, since, call.latency.unwrap_or(now.saturating_sub(due))));
         // A timeline is slow to record into an old second.
         self.latencies.len() == LATENCIES_PER_LOCK || since.as_secs() != self.latencies[0].1.as_secs()
     }

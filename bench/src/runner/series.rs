@@ -24,7 +24,7 @@ pub const MAX_TREND: f64 = 0.1;
 const WORST_SAMPLES: usize = 10;
 /// A saved report can name any number.
 const MAX_STAGES: usize = 8;
-const MIB: f64 = (1 << 20) as f64;
+pub(crate) const MIB: f64 = (1 << 20) as f64;
 
 /// A rate during one sample.
 #[derive(Clone, Copy, Debug)]

@@ -78,13 +78,18 @@ pub(super) fn measure(
 /// Shows whether the device still has its speed. If not, the ceilings of small writes are repeated too.
 pub(super) fn repeat_writes(session: &mut Session<'_>, files: &TestFiles) -> Result<()> {
     let Some(best) = session.ceilings.large(DeviceLoad::DurableWrite).cloned() else { return Ok(()) };
-    if add(session, files, operations_of(&best))?.bytes_per_second >= SLOWER_SHARE * best.bytes_per_second {
-        return Ok(());
-    }
-    let syncs = session.ceilings.small(DeviceLoad::DurableWrite, session.plan.stores);
-    let small = [syncs, session.ceilings.best(|it| it.load == DeviceLoad::RandomWrite)]
-        .map(|it| it.map(operations_of));
-    small.into_iter().flatten().try_for_each(|operations| add(session, files, operations).map(drop))
+    let share = ratio(add(session, files, operations_of(&best))?.bytes_per_second, best.bytes_per_second);
+    let small = small_repeats(&session.ceilings, session.plan.stores, share);
+    small.into_iter().try_for_each(|operations| add(session, files, operations).map(drop))
+}
+
+/// `share` is what the large writes have kept of their best rate.
+fn small_repeats(ceilings: &Ceilings, stores: usize, share: f64) -> Vec<Operations> {
+    let small = [
+        ceilings.small(DeviceLoad::DurableWrite, stores),
+        ceilings.best(|it| it.load == DeviceLoad::RandomWrite),
+    ];
+    small.into_iter().flatten().filter(|_| share < SLOWER_SHARE).map(operations_of).collect()
 }
 
 /// Measures the ceilings again that rows of this size have exceeded.
@@ -167,11 +172,14 @@ fn add(session: &mut Session<'_>, files: &TestFiles, operations: Operations) -> 
         latency: measured.latencies(),
         device: Traffic::of(&total),
         limit: outside.unwrap_or_default(),
+        is_of_device: outside.is_none(),
     };
-    session.of_device.push(outside.is_none());
-    session.ceilings.all.push(ceiling.clone());
-    for index in (0..session.of_device.len()).filter(|index| session.of_device[*index]) {
-        session.ceilings.all[index].limit = limit_of_device(&session.ceilings, &session.ceilings.all[index]);
+    let ceilings = &mut session.ceilings;
+    ceilings.all.push(ceiling.clone());
+    for index in 0..ceilings.all.len() {
+        if ceilings.all[index].is_of_device {
+            ceilings.all[index].limit = limit_of_device(ceilings, &ceilings.all[index]);
+        }
     }
     Ok(ceiling)
 }
@@ -256,4 +264,26 @@ fn warm_up_and_measure<'c>(
         |callers: &mut Callers<'_>, time: Duration| session.runner.run(callers, session.schedule(time));
     measure(&mut first, time.mul_f64(WARM_UP_SHARE))?;
     measure(&mut second, time.mul_f64(1.0 - WARM_UP_SHARE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_a_fall_the_syncs_of_the_stores_and_the_fastest_small_writes_are_repeated() {
+        let (syncs, writes) = (DeviceLoad::DurableWrite, DeviceLoad::RandomWrite);
+        let all = [(syncs, 2, 1e6), (syncs, 16, 9e6), (writes, 16, 9e7), (writes, 64, 8e7)].map(
+            |(load, depth, bytes_per_second)| Ceiling {
+                load,
+                block_bytes: SMALL_BYTES,
+                depth,
+                bytes_per_second,
+                ..Ceiling::default()
+            },
+        );
+        let ceilings = Ceilings { all: all.into(), mixed_load: None };
+        assert_eq!(small_repeats(&ceilings, 2, 0.9), []);
+        assert_eq!(small_repeats(&ceilings, 2, 0.5), [(syncs, SMALL_BYTES, 2), (writes, SMALL_BYTES, 16)]);
+    }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::load::embedded::VALUE_COPIES;
+use crate::load::job::RECORD_OVERHEAD_BYTES;
 use crate::measure::units::{bytes, seconds};
 use crate::measure::{Error, Result};
 use crate::runner::MAX_THREADS;
@@ -27,8 +28,7 @@ const THREAD_MEMORY_BYTES: u64 = 64 << 10;
 const MAX_DEFAULT_STORES: usize = 16;
 /// The most bytes of a batch that the run chooses itself.
 pub(crate) const MAX_BATCH_BYTES: u64 = 512 << 10;
-/// A record takes about this much beyond its value.
-pub(crate) const RECORD_OVERHEAD_BYTES: u64 = 96;
+pub(crate) const KEY_BYTES: usize = 16;
 
 /// The callers of one measurement of commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ impl Plan {
             too_much_memory(format!("--stores {stores}"), without_threads, "give fewer")
         } else if shape.threads() > MAX_THREADS {
             format!("--stores times --threads is more than {MAX_THREADS}: lower one of them")
-        } else if batch as u64 * (value_bytes + RECORD_OVERHEAD_BYTES) > graven::MAX_WRITE_BYTES as u64 {
+        } else if commit_bytes(shape, value_bytes) > graven::MAX_WRITE_BYTES as u64 {
             format!(
                 "--batch {batch} would write over {} at once: give fewer",
                 bytes(graven::MAX_WRITE_BYTES as u64)
@@ -154,8 +154,7 @@ impl Plan {
         if self.threads_per_store.is_some() {
             return vec![least];
         }
-        let batch =
-            self.batch.unwrap_or((batch_bytes / (value_bytes + RECORD_OVERHEAD_BYTES)).max(1) as usize);
+        let batch = self.batch.unwrap_or((batch_bytes / record_bytes(value_bytes)).max(1) as usize);
         let mut shapes = vec![least];
         for (threads_per_store, batch) in [(8, least.batch), (64, least.batch), (2, batch), (8, batch)] {
             let fewer =
@@ -217,8 +216,12 @@ fn min_space_for(shape: Shape, value_bytes: u64) -> u64 {
         + shape.threads() as u64 * commit_bytes(shape, value_bytes) * 8
 }
 
+pub(crate) fn record_bytes(value_bytes: u64) -> u64 {
+    KEY_BYTES as u64 + value_bytes + RECORD_OVERHEAD_BYTES
+}
+
 fn commit_bytes(shape: Shape, value_bytes: u64) -> u64 {
-    shape.batch as u64 * (value_bytes + RECORD_OVERHEAD_BYTES)
+    shape.batch as u64 * record_bytes(value_bytes)
 }
 
 #[cfg(test)]

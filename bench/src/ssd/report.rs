@@ -4,19 +4,20 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::document;
 use crate::load::embedded::beside_memory;
 use crate::measure::report::Fact;
-use crate::measure::units::{bytes, counted_plain, micros, number, percent, rounded, seconds};
+use crate::measure::units::{bytes, counted_plain, micros, number, rounded, seconds};
 use crate::measure::{
     Align, Format, Latencies, Setup, Table, printable, public_command, public_path, run_facts,
 };
 pub use crate::runner::counters::Counters;
-use crate::runner::limit::fullest_stage;
 pub use crate::runner::limit::{Ceiling, DeviceLoad, Limit, Traffic};
-use crate::runner::series::{Fall, Trend};
+use crate::runner::limit::{fullest_stage, percent};
+use crate::runner::series::{Fall, MIB, Trend};
 
 /// The format of all reports of `graven-bench`.
-pub const FORMAT: Format = Format { program: "graven-bench", version: 1 };
+pub const FORMAT: Format = Format { program: document::FORMAT, version: document::VERSION };
 /// The field `kind` of this command's reports.
 pub const KIND: &str = "ssd";
 /// Shorter measurements are mostly opening, closing and noise.
@@ -282,7 +283,6 @@ impl Row {
     }
 }
 
-pub(super) const MIB: f64 = (1 << 20) as f64;
 const PERCENTILES: [&str; 3] = ["p50", "p99", "p99.9"];
 
 /// Renders a report for the terminal: the tables, the results with their reasons, and the remarks.
@@ -373,6 +373,5 @@ fn row_table<const N: usize>(rows: &[&Row], names: [&str; N], counts: impl Fn(&R
 }
 
 pub(super) fn share_text(row: &Row) -> String {
-    row.share_of_ceiling
-        .map_or_else(|| "unknown".to_owned(), |share| percent((share * 100.0).round() / 100.0))
+    row.share_of_ceiling.map_or_else(|| "unknown".to_owned(), percent)
 }

@@ -22,8 +22,6 @@ pub(super) struct Session<'a> {
     pub(super) plan: &'a Plan,
     pub(super) runner: Runner,
     pub(super) ceilings: Ceilings,
-    /// For each ceiling, whether it has reached a limit of the device.
-    pub(super) of_device: Vec<bool>,
     /// Each with its callers' runnable share. Their limits are named at the end, when all ceilings are known.
     pub(super) rows: Vec<(Row, f64)>,
     /// The start of the run, in seconds since the Unix epoch.
@@ -35,15 +33,7 @@ impl<'a> Session<'a> {
     pub(super) fn new(plan: &'a Plan, runner: Runner) -> Session<'a> {
         let begun = base::text::since_epoch().saturating_sub(runner.machine.elapsed());
         let (seed, begun) = (begun.as_nanos() as u64, begun.as_secs_f64());
-        Session {
-            plan,
-            runner,
-            ceilings: Ceilings::default(),
-            of_device: Vec::new(),
-            rows: Vec::new(),
-            begun,
-            seed,
-        }
+        Session { plan, runner, ceilings: Ceilings::default(), rows: Vec::new(), begun, seed }
     }
 
     pub(super) fn new_seed(&mut self) -> u64 {

@@ -4,7 +4,6 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use graven::{Options, Retention, Store};
@@ -12,7 +11,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::{Advice, fadvise};
 
-use super::plan::{EMPTY_STORE_BYTES, MAX_BATCH_BYTES, Plan, RECORD_OVERHEAD_BYTES, Shape};
+use super::plan::{EMPTY_STORE_BYTES, KEY_BYTES, MAX_BATCH_BYTES, Plan, Shape, record_bytes};
 use super::report::{Aged, DeviceLoad, Load, Row};
 use super::session::Session;
 use crate::load::embedded::file_bytes;
@@ -22,7 +21,6 @@ use crate::load::{Distribution, KeyFormat, Keys, Lengths};
 use crate::measure::{BLOCK, Error, Result, ScratchDir, printable};
 use crate::runner::{Call, Callers, Measured, Schedule};
 
-const KEY_BYTES: usize = 16;
 /// The default history is so long that a short measurement would never compact.
 const HISTORY_BYTES: u64 = 32 << 20;
 /// The records take at most this fraction of the space, and so do the changes. The rest is for the history, the free
@@ -119,10 +117,6 @@ impl Stores {
         self.dir.path().join(format!("store-{store}"))
     }
 
-    fn record_bytes(&self) -> u64 {
-        self.value_bytes + RECORD_OVERHEAD_BYTES
-    }
-
     /// The stores are opened and closed by the runner, so that the time series has no gap.
     fn open(&mut self, session: &mut Session<'_>) -> Result<()> {
         let mut opened = Vec::from_iter(self.jobs.iter().map(|_| None));
@@ -175,8 +169,10 @@ impl Stores {
         self.open(session)?;
         let (end, stores) = (Instant::now() + time, self.jobs.len());
         let max_keys =
-            (session.plan.space_bytes / SPACE_DIVISOR / stores as u64 / self.record_bytes()).max(1);
-        let batch = (self.batch_bytes.max(MAX_BATCH_BYTES / 8) / self.record_bytes()).max(1) as usize;
+            (session.plan.space_bytes / SPACE_DIVISOR / stores as u64 / record_bytes(self.value_bytes))
+                .max(1);
+        let batch =
+            (self.batch_bytes.max(MAX_BATCH_BYTES / 8) / record_bytes(self.value_bytes)).max(1) as usize;
         let mut shape = Shape { stores, threads_per_store: 2, batch };
         while shape.batch > 1 && !session.plan.fits(shape, self.value_bytes) {
             shape.batch /= 2;
@@ -322,8 +318,8 @@ impl Stores {
 
     fn round_calls(&self, readers: Readers) -> u64 {
         let keys: u64 = self.jobs.iter().take(readers.threads).map(|job| job.records.inserted()).sum();
-        let key_bytes = self.record_bytes().max(BLOCK as u64);
-        keys * self.record_bytes() / ROUND_DIVISOR / key_bytes / readers.keys_per_call as u64
+        let key_bytes = record_bytes(self.value_bytes).max(BLOCK as u64);
+        keys * record_bytes(self.value_bytes) / ROUND_DIVISOR / key_bytes / readers.keys_per_call as u64
     }
 
     /// Before each round, the stores are evicted from the page cache and opened again, which is not timed.
@@ -359,7 +355,7 @@ impl Stores {
 }
 
 fn keys(count: u64) -> Keys {
-    Keys::new(KeyFormat::Plain, KEY_BYTES, count.max(1), Distribution::Uniform, &Arc::default())
+    Keys::new(KeyFormat::Plain, KEY_BYTES, count.max(1), Distribution::Uniform)
 }
 
 /// The kernel keeps pages that are mapped or dirty. A closed store has none.
@@ -373,4 +369,29 @@ fn evict(dir: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runner::Runner;
+    use crate::ssd::plan::tests::plan;
+
+    #[test]
+    fn reads_beside_writes_end_when_their_part_of_the_budget_is_spent() {
+        let dir = tempfile::tempdir().unwrap();
+        let plan = plan("--max-time 168h --stores 1 --space 64MiB --write 1TiB", 1 << 30).unwrap();
+        let mut spent = plan.clone();
+        spent.write_bytes = 0;
+        let mut session = Session::new(&plan, Runner::new(dir.path(), true).unwrap());
+        let mut create = |name| Stores::create(&mut session, name, 256, 1, Duration::ZERO).unwrap().unwrap();
+        let (mut stores, mut written) = (create("stores"), create("writes"));
+        stores.age(&mut session, Duration::ZERO).unwrap();
+        written.open(&mut session).unwrap();
+        session.plan = &spent;
+        let readers = Readers { threads: 1, keys_per_call: 1 };
+        // Without the allowance, this would take a week.
+        let measured = stores.read(&mut session, readers, Some(&written), plan.time).unwrap();
+        assert!((1.0..=stores.round_calls(readers).max(1) as f64).contains(&measured.total().calls));
+    }
 }

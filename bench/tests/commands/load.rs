@@ -60,6 +60,32 @@ fn threads_share_the_work_and_keys_are_filled_before_they_are_read() {
 }
 
 #[test]
+fn verifies_the_values_that_the_load_has_written_and_no_others() {
+    for (line, has_own_values) in [
+        ("range --fill", true),
+        ("mixed", true),
+        ("mixed key- --prefix --limit 3", true),
+        ("txn-mixed --reads 50 --operations 2", true),
+        ("range", false),
+        ("range key- --prefix", false),
+        ("mixed --keys-only", false),
+        ("mixed --value-size pods", false),
+    ] {
+        for changes_values in [false, true] {
+            let fake = Fake::start(Faults { changes_values, ..Faults::default() });
+            (0..4).for_each(|number| fake.put(&format!("key-{number:012}")));
+            let is_wrong = changes_values && has_own_values;
+            let (document, _) =
+                measured(load_line(&fake, &format!("{line} --key-space 5 --total 40")), is_wrong.into());
+            assert!(
+                failures(&document).iter().all(|(what, _)| what.ends_with("than were written to its key")),
+                "{line}"
+            );
+        }
+    }
+}
+
+#[test]
 fn json_html_and_hdr_files_agree() {
     let fake = Fake::start(Faults::default());
     let dir = memory_dir();

@@ -3,6 +3,8 @@
 use std::ops::Range;
 
 use super::*;
+use crate::load::End;
+use crate::measure::Arrivals;
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -45,29 +47,25 @@ impl Scenario<Server> for Calls {
         &["call"]
     }
 
-    fn begin(&mut self, server: &mut Server, _: usize, client: usize) {
+    fn begin(&mut self, server: &mut Server, Turn { client, .. }: Turn) {
         let served_at = if server.stall.contains(&server.now) { server.stall.end } else { server.now };
         server.calls.push_back((served_at + MS, client as u64));
     }
 
-    fn on_event(&mut self, _: &mut Server, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
-        finished.push(FinishedOp { client: event.tag as usize, result: OpResult::Success(0) });
+    fn on_reply(&mut self, _: &mut Server, _: Reply<'_>, _: &mut Log) -> OpResult {
+        Ok(Step::Success(0))
     }
 }
 
 /// Runs a load with a warm-up of one second. The stall begins one second after the warm-up.
 fn run(clients: usize, arrivals: Option<Arrivals>, end: End, stall: Duration) -> ThreadResult {
     let begin = Instant::now();
-    let clock = Clock { begin, start: begin + SECOND };
-    let stall_at = clock.start + SECOND;
+    let stall_at = begin + 2 * SECOND;
     let mut server = Server { now: begin, stall: stall_at..stall_at + stall, calls: VecDeque::new() };
-    let driver = Driver::new(
-        &mut server,
-        Calls,
-        ThreadShare { clients, end, max_time: None, trace: None, arrivals },
-        clock,
-    );
-    driver.run(&Stop::default(), &LiveLatencies::default()).unwrap()
+    let schedule = Schedule { warm_up: SECOND, arrivals, ..end.schedule() };
+    let (ready, stop, shown) = (&|| Ok(begin), &Stop::default(), &LiveLatencies::default());
+    Driver::run(&mut server, &mut Calls, ThreadShare { clients, schedule, trace: None, ready, stop, shown })
+        .unwrap()
 }
 
 /// The median, the p90 and the maximum latency, in milliseconds.

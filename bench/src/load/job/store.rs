@@ -6,9 +6,9 @@ use std::ops::{Bound, ControlFlow};
 use graven::{Batch, Entry, KeyRange};
 use rand_chacha::ChaCha8Rng;
 
-use super::{Action, Found, Job, Operation, Scan};
+use super::{Found, Job, Operation, Scan, Source};
 use crate::error::{Error, Result};
-use crate::load::workload::Violation;
+use crate::load::response::Violation;
 use crate::measure::printable;
 use crate::runner::{Call, Caller};
 
@@ -112,19 +112,24 @@ pub(crate) fn wrong_data(what: &str) -> Error {
 /// One thread of a job.
 pub(crate) struct StoreCaller<'s> {
     store: &'s dyn Store,
-    job: Job,
-    random: ChaCha8Rng,
+    source: Source,
     operation: Operation,
+    values: Vec<Vec<u8>>,
     scan: Scan,
 }
 
 impl<'s> StoreCaller<'s> {
     pub(crate) fn new(store: &'s dyn Store, job: &Job, random: ChaCha8Rng) -> StoreCaller<'s> {
+        let mut source = Source::new(job, random);
+        // A store has no range of a single key.
+        if let Some((key, end)) = source.job.options.fixed.as_mut().filter(|(_, end)| end.is_empty()) {
+            *end = [key, &b"\0"[..]].concat();
+        }
         StoreCaller {
             store,
-            job: job.clone(),
-            random,
+            source,
             operation: Operation::default(),
+            values: Vec::new(),
             scan: Scan::default(),
         }
     }
@@ -132,15 +137,16 @@ impl<'s> StoreCaller<'s> {
 
 impl Caller for StoreCaller<'_> {
     fn call(&mut self) -> Result<Option<Call>> {
-        let StoreCaller { store, job, random, operation, scan } = self;
-        if !job.next(random, operation) {
+        let StoreCaller { store, source, operation, values, scan } = self;
+        if !source.next(operation) {
             return Ok(None);
         }
-        let (mut verified, mut keys) = (Ok::<(), Violation>(()), operation.keys.len() as u64);
-        if operation.action == Action::Scan {
-            let (start, end) = job.bounds(operation);
+        let (job, mut verified, mut keys) =
+            (&source.job, Ok::<(), Violation>(()), operation.keys.len() as u64);
+        if let Some((start, end)) = job.bounds(operation) {
             let visit = &mut |found: Found<'_>| verified = verified.and(scan.add(job, operation, found));
-            store.scan(start, Some(end).filter(|end| *end != [0]), operation.limit, visit)?;
+            let limit = if operation.limit == 0 { u64::MAX } else { operation.limit };
+            store.scan(start, Some(end).filter(|end| *end != [0]), limit, visit)?;
             verified = verified.and(scan.finish(job, operation).map(|count| keys = count));
         } else {
             for _ in 0..operation.reads {
@@ -153,7 +159,9 @@ impl Caller for StoreCaller<'_> {
         }
         verified.map_err(|why| wrong_data(why.trim_start_matches("wrong response: ")))?;
         if operation.writes() {
-            job.acknowledge(operation, store.write(&operation.keys, &operation.values)?);
+            values.resize_with(operation.keys.len(), Vec::new);
+            operation.keys.iter().zip(&mut *values).for_each(|(key, value)| source.value(key, value));
+            source.job.acknowledge(operation, store.write(&operation.keys, values)?);
         }
         Ok(Some(Call { kind: operation.action as usize, keys, latency: None }))
     }
@@ -161,21 +169,20 @@ impl Caller for StoreCaller<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use rand::SeedableRng;
 
     use super::*;
     use crate::load::distribution::{Distribution, Lengths};
+    use crate::load::job::Action;
     use crate::load::keys::{KeyFormat, Keys};
 
     const KEY: &str = "key-000000000001";
 
     /// A job with three keys, which are in the store.
     fn preloaded(store: &graven::Store) -> Job {
-        let keys = Keys::new(KeyFormat::Plain, 16, 3, Distribution::Sequential, &Arc::default());
+        let keys = Keys::new(KeyFormat::Plain, 16, 3, Distribution::Sequential);
         let job = Job::new(keys, Lengths::uniform(40, 40), 1);
-        calls(store, &job.preload(3, 250), 5).unwrap();
+        calls(store, &job.preload(3, 300), 5).unwrap();
         assert_eq!((job.records.inserted(), store.keys(..).unwrap().count()), (3, 3));
         job
     }

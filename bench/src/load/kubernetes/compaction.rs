@@ -6,8 +6,7 @@ use api::etcdserverpb::CompactionRequest;
 use bytes::Bytes;
 use prost::Message;
 
-use super::super::response;
-use super::super::workload::{MALFORMED, Violation};
+use super::super::response::{self, MALFORMED, Violation};
 use super::resource;
 
 const NOT_MARKED: Violation = "wrong response: a transaction found an unexpected version of its key";
@@ -63,9 +62,9 @@ impl Compactor {
 
     /// Handles the response to the marker write. Returns the compaction request, if one should be sent.
     pub(super) fn marked(&mut self, response: &[u8]) -> Result<Option<Vec<u8>>, Violation> {
-        let txn = response::txn(response).map_err(|_| MALFORMED)?;
+        let (txn, found) = response::txn_of_one(response)?;
         if !txn.succeeded && std::mem::take(&mut self.is_unknown) {
-            self.version = resource::failure_read(response).ok_or(MALFORMED)?.version;
+            self.version = found.ok_or(MALFORMED)?.version;
             return Ok(None);
         }
         self.is_unknown = false;

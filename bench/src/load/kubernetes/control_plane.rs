@@ -7,22 +7,20 @@ use api::etcdserverpb::WatchCreateRequest;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::super::manifests::{Manifests, REPLICAS};
-use super::super::plan::Plan;
-use super::super::response;
-use super::super::schedule::Clock;
-use super::super::stats::Stats;
-use super::super::watching::{Response, WatchMessage, create, parse_event};
-use super::super::workload::{MALFORMED, NO_REVISION, STALE_REVISION, Violation, check_write};
 use super::compaction::{Compactor, Ended};
 use super::events::Leases;
 use super::list::{List, PageResult, WRONG_COUNT};
 use super::objects::{MISSING_EVENT, Objects, WatchEvent};
 use super::resource::{self, Resource, end_of};
 use super::{Cluster, UPDATES, kind, prepare};
-use crate::client::{self, Client, Method, Outcome, Target};
+use crate::client::{self, Client, Method, Target};
 use crate::error::Result;
-use crate::load::scenario::{FinishedOp, OpResult, STREAM_TAG, Scenario, StreamSamples, Streams};
+use crate::load::manifests::{Manifests, REPLICAS};
+use crate::load::plan::Plan;
+use crate::load::response::{self, MALFORMED, Violation, check_read, check_write};
+use crate::load::scenario::{self, Log, OpResult, Reply, Scenario, Turn};
+use crate::load::stats::Stats;
+use crate::load::watching::{Response, create};
 use crate::measure::Stop;
 
 const CONFLICT: Violation = "wrong response: a transaction found an unexpected mod_revision of its object";
@@ -48,11 +46,8 @@ pub(crate) struct ControlPlane {
     observed_counts: Vec<(Resource, i64, i64)>,
     /// The prefix was empty at the start, so the cleanup may delete its keys.
     is_ours: bool,
-    due: Instant,
     /// The highest revision received so far.
     max_revision: i64,
-    samples: StreamSamples,
-    lost: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -64,6 +59,12 @@ struct Operation {
     sent: Instant,
     max_revision: i64,
     step: Step,
+}
+
+impl Operation {
+    fn new(kind: usize, Turn { connection, due, .. }: Turn) -> Operation {
+        Operation { kind, connection, intended: due, sent: due, max_revision: 0, step: Step::Waiting }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -92,14 +93,7 @@ enum NextStep {
 impl ControlPlane {
     pub(crate) fn new(plan: &Plan, cluster: &Cluster) -> ControlPlane {
         let now = Instant::now();
-        let operation = Operation {
-            kind: 0,
-            connection: 0,
-            intended: now,
-            sent: now,
-            max_revision: 0,
-            step: Step::Waiting,
-        };
+        let operation = Operation::new(0, Turn { client: 0, connection: 0, due: now });
         ControlPlane {
             rates: cluster.rates(),
             target: plan.target.clone(),
@@ -113,17 +107,14 @@ impl ControlPlane {
             waiting: VecDeque::new(),
             observed_counts: Vec::new(),
             is_ours: false,
-            due: now,
             max_revision: 0,
-            samples: StreamSamples::new(),
-            lost: None,
             cluster: cluster.clone(),
         }
     }
 
     /// Chooses the kind of the next operation, weighted by the rates.
-    fn choose(&mut self) -> usize {
-        if self.compactor.is_due(self.due) {
+    fn choose(&mut self, due: Instant) -> usize {
+        if self.compactor.is_due(due) {
             return kind::COMPACTION;
         }
         let mut at = self.random.random::<f64>() * self.rates.iter().sum::<f64>();
@@ -222,18 +213,15 @@ impl ControlPlane {
         &mut self.objects[resource as usize]
     }
 
-    /// Starts a client's operation. Returns false if it must wait.
+    /// Starts a client's operation. Returns false if it must wait, and then queues it.
     fn launch(&mut self, grpc: &mut Client, client: usize) -> bool {
-        match self.first_call(client) {
-            Some((method, message)) => {
-                self.call(grpc, client, method, &message);
-                true
-            }
-            None => {
-                self.operations[client].step = Step::Waiting;
-                false
-            }
-        }
+        let Some((method, message)) = self.first_call(client) else {
+            self.operations[client].step = Step::Waiting;
+            self.waiting.push_back(client);
+            return false;
+        };
+        self.call(grpc, client, method, &message);
+        true
     }
 
     fn call(&mut self, grpc: &mut Client, client: usize, method: Method, message: &[u8]) {
@@ -249,21 +237,27 @@ impl ControlPlane {
         for _ in 0..self.waiting.len() {
             let Some(client) = self.waiting.pop_front() else { return };
             let kind = self.operations[client].kind;
-            if must_wait[kind] || !self.launch(grpc, client) {
-                must_wait[kind] = true;
+            if must_wait[kind] {
                 self.waiting.push_back(client);
+            } else {
+                must_wait[kind] = !self.launch(grpc, client);
             }
         }
     }
 
     /// Checks a response and decides the next step.
-    fn on_response(&mut self, client: usize, response: &[u8], at: Instant) -> Result<NextStep, Violation> {
+    fn on_response(
+        &mut self,
+        client: usize,
+        response: &[u8],
+        at: Instant,
+        log: &mut Log,
+    ) -> Result<NextStep, Violation> {
         let Operation { sent, max_revision, intended, .. } = self.operations[client];
-        let malformed = |_| MALFORMED;
         match &mut self.operations[client].step {
             Step::Write { resource, number, is_known } => {
                 let (resource, number, is_known) = (*resource, *number, *is_known);
-                let txn = response::txn(response).map_err(malformed)?;
+                let (txn, found) = response::txn_of_one(response)?;
                 if txn.succeeded {
                     let revision = check_write(txn.revision, max_revision)?;
                     self.max_revision = self.max_revision.max(revision);
@@ -273,7 +267,7 @@ impl ControlPlane {
                 if is_known {
                     return Err(CONFLICT);
                 }
-                let mod_revision = resource::failure_read(response).ok_or(MALFORMED)?.mod_revision;
+                let mod_revision = found.ok_or(MALFORMED)?.mod_revision;
                 self.of(resource).set_mod_revision(number, mod_revision);
                 if mod_revision == 0 {
                     return Ok(NextStep::End);
@@ -285,12 +279,12 @@ impl ControlPlane {
             }
             Step::Grant => {
                 self.leases.granted(response, at)?;
-                self.samples.success(kind::GRANT, intended, sent, at);
+                log.success(kind::GRANT, intended, sent, at);
                 Ok(NextStep::Begin)
             }
             Step::List(resource, list) => {
                 let page_result = list.page(response, max_revision)?;
-                self.samples.success(kind::PAGE, intended, sent, at);
+                log.success(kind::PAGE, intended, sent, at);
                 match page_result {
                     PageResult::More => Ok(NextStep::Call(Method::Range, list.request())),
                     PageResult::End { revision, count } => {
@@ -300,16 +294,13 @@ impl ControlPlane {
                 }
             }
             Step::Count(resource) => {
-                let range = response::range(response).map_err(malformed)?;
-                match range {
-                    response::Range { revision: ..=0, .. } => Err(NO_REVISION),
-                    response::Range { revision, .. } if revision < max_revision => Err(STALE_REVISION),
-                    response::Range { kvs: 1.., .. } => Err(COUNT_HAS_KEYS),
-                    response::Range { revision, count, .. } => {
-                        self.observed_counts.push((*resource, revision, count));
-                        Ok(NextStep::End)
-                    }
+                let range = response::range(response)?;
+                check_read(range.revision, max_revision)?;
+                if range.kvs > 0 {
+                    return Err(COUNT_HAS_KEYS);
                 }
+                self.observed_counts.push((*resource, range.revision, range.count));
+                Ok(NextStep::End)
             }
             Step::Mark => {
                 let Some(message) = self.compactor.marked(response)? else {
@@ -338,11 +329,11 @@ impl ControlPlane {
         }
     }
 
-    fn on_watch_response(&mut self, response: Response<'_>, at: Instant) {
+    fn on_watch_response(&mut self, response: Response<'_>, at: Instant, log: &mut Log) {
         let objects =
             usize::try_from(response.watch_id - 1).ok().and_then(|watch| self.objects.get_mut(watch));
         let Some(objects) = objects else { return };
-        let read = response.events(|event| {
+        response.check_events(at, log, |event, log| {
             let observed = WatchEvent {
                 number: Resource::number(event.kv.key),
                 revision: event.kv.mod_revision,
@@ -350,15 +341,11 @@ impl ControlPlane {
                 is_delete: event.is_delete,
                 before: event.prev_kv.map_or(0, |before| before.mod_revision),
             };
-            match objects.event(observed) {
-                Ok(Some(cause)) => self.samples.success(kind::WATCH, cause, cause, at),
-                Ok(None) => {}
-                Err(why) => self.samples.wrong(why, at),
+            if let Some(cause) = objects.event(observed)? {
+                log.success(kind::WATCH, cause, cause, at);
             }
+            Ok(())
         });
-        if read.is_err() {
-            self.samples.wrong(MALFORMED, at);
-        }
     }
 }
 
@@ -372,84 +359,15 @@ impl Scenario for ControlPlane {
         kind::NAMES
     }
 
-    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
-        let (kind, intended) = (self.choose(), self.due);
-        self.operations[client] = Operation {
-            kind,
-            connection,
-            intended,
-            sent: intended,
-            max_revision: self.max_revision,
-            step: Step::Waiting,
-        };
-        if !self.launch(grpc, client) {
-            self.waiting.push_back(client);
-        }
+    fn secondary(&self) -> &'static [usize] {
+        kind::SECONDARY
     }
 
-    fn on_event(&mut self, grpc: &mut Client, event: &client::Event<'_>, finished: &mut Vec<FinishedOp>) {
-        if event.tag & STREAM_TAG != 0 {
-            match parse_event(event) {
-                WatchMessage::Watch(response) => self.on_watch_response(response, event.at),
-                WatchMessage::Wrong(why) => self.samples.wrong(why, event.at),
-                WatchMessage::Canceled(response) => self.lost = Some(response.why()),
-                WatchMessage::End(why) => self.lost = Some(why),
-            }
-            return self.launch_waiting(grpc);
-        }
-        let client = event.tag as usize;
-        let result = match event.outcome {
-            Outcome::Response(response) => match self.on_response(client, response, event.at) {
-                Ok(NextStep::Call(method, message)) => return self.call(grpc, client, method, &message),
-                Ok(NextStep::Begin) => {
-                    if !self.launch(grpc, client) {
-                        self.waiting.push_back(client);
-                    }
-                    return self.launch_waiting(grpc);
-                }
-                Ok(NextStep::End) => OpResult::Success(self.operations[client].kind),
-                Err(why) => {
-                    self.failed(client);
-                    OpResult::Wrong(why)
-                }
-            },
-            Outcome::Failed(failure) => {
-                self.failed(client);
-                OpResult::Failed(failure.clone())
-            }
-            Outcome::Message(_) | Outcome::Ended => unreachable!("streams have other tags"),
-        };
-        finished.push(FinishedOp { client, result });
-        self.launch_waiting(grpc);
-    }
-
-    fn streams(&mut self) -> Option<&mut dyn Streams> {
-        Some(self)
-    }
-
-    /// A write in flight must not be applied after the cleanup.
-    fn needs_drain(&self) -> bool {
-        true
-    }
-
-    fn close(&mut self, _: &mut Client, stats: &mut Stats) {
-        for (resource, revision, count) in std::mem::take(&mut self.observed_counts) {
-            if self.of(resource).count_at(revision).is_some_and(|check_write| check_write != count) {
-                self.samples.wrong(WRONG_COUNT, Instant::now());
-            }
-        }
-        self.samples.flush_to(stats);
-        if self.is_ours {
-            prepare::clean(&self.target, &self.cluster.prefix, self.leases.all(), self.compactor.key());
-        }
-    }
-}
-
-impl Streams for ControlPlane {
-    fn prepare(&mut self, grpc: &mut Client, stop: &Stop) -> Result<()> {
+    fn prepare(&mut self, grpc: &mut Client, stop: &Stop, _: &mut Stats) -> Result<()> {
         prepare::check_empty(grpc, &self.cluster.prefix)?;
         self.is_ours = true;
-        let (revisions, highest) = prepare::create(grpc, &self.cluster, &self.manifests, stop)?;
+        let revisions = prepare::create(grpc, &self.cluster, &self.manifests, stop)?;
+        let highest = revisions.iter().flatten().copied().max().unwrap_or(0);
         for (resource, revisions) in Resource::ALL.into_iter().zip(revisions) {
             self.objects[resource as usize] = Objects::new(&revisions, resource == Resource::Event);
         }
@@ -466,35 +384,80 @@ impl Streams for ControlPlane {
             }
         };
         let watches = Resource::ALL.map(watch).to_vec();
-        create(grpc, watches.len(), watches, stop)?;
-        Ok(())
+        create(grpc, watches.len(), watches, stop, |_, _| {}).map(drop)
     }
 
-    fn start(&mut self, _: &mut Client, clock: Clock) {
-        self.samples.start(clock);
+    fn start(&mut self, _: &mut Client, now: Instant) {
         let Cluster { prefix, compact_every, .. } = &self.cluster;
-        self.compactor = Compactor::new(prefix, *compact_every, clock.begin, self.max_revision);
+        self.compactor = Compactor::new(prefix, *compact_every, now, self.max_revision);
     }
 
-    fn due(&mut self, intended: Instant) {
-        self.due = intended;
+    fn begin(&mut self, grpc: &mut Client, turn: Turn) {
+        self.operations[turn.client] = Operation::new(self.choose(turn.due), turn);
+        self.launch(grpc, turn.client);
     }
 
-    fn flush_to(&mut self, stats: &mut Stats) {
-        stats.secondary = kind::SECONDARY;
-        self.samples.flush_to(stats);
+    fn on_reply(&mut self, grpc: &mut Client, reply: Reply<'_>, log: &mut Log) -> OpResult {
+        let Reply { client, at, response, .. } = reply;
+        let next = response
+            .map_err(Into::into)
+            .and_then(|response| Ok(self.on_response(client, response, at, log)?));
+        let result = match next {
+            Ok(NextStep::Call(method, message)) => {
+                self.call(grpc, client, method, &message);
+                return Ok(scenario::Step::Pending);
+            }
+            Ok(NextStep::Begin) => {
+                self.launch(grpc, client);
+                Ok(scenario::Step::Pending)
+            }
+            Ok(NextStep::End) => Ok(scenario::Step::Success(self.operations[client].kind)),
+            Err(problem) => {
+                self.failed(client);
+                Err(problem)
+            }
+        };
+        self.launch_waiting(grpc);
+        result
+    }
+
+    fn on_stream(
+        &mut self,
+        grpc: &mut Client,
+        event: &client::Event<'_>,
+        log: &mut Log,
+    ) -> Result<(), String> {
+        match Response::of(event, log)? {
+            Some(response) if response.canceled => return Err(response.why()),
+            Some(response) => self.on_watch_response(response, event.at, log),
+            None => {}
+        }
+        self.launch_waiting(grpc);
+        Ok(())
     }
 
     fn pending(&mut self, _: bool) -> usize {
         self.objects.iter().map(Objects::pending).sum()
     }
 
-    fn expire(&mut self, before: Instant) {
+    fn expire(&mut self, before: Instant, log: &mut Log) {
         let missing: u64 = self.objects.iter_mut().map(|objects| objects.expire(before)).sum();
-        (0..missing).for_each(|_| self.samples.wrong(MISSING_EVENT, Instant::now()));
+        (0..missing).for_each(|_| log.wrong(MISSING_EVENT, Instant::now()));
     }
 
-    fn lost(&self) -> Option<String> {
-        self.lost.clone()
+    /// A write in flight must not be applied after the cleanup.
+    fn needs_drain(&self) -> bool {
+        true
+    }
+
+    fn close(&mut self, _: &mut Client, log: &mut Log) {
+        for (resource, revision, count) in std::mem::take(&mut self.observed_counts) {
+            if self.of(resource).count_at(revision).is_some_and(|expected| expected != count) {
+                log.wrong(WRONG_COUNT, Instant::now());
+            }
+        }
+        if self.is_ours {
+            prepare::clean(&self.target, &self.cluster.prefix, self.leases.all(), self.compactor.key());
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse};
 use prost::Message;
 
-use super::super::workload::{MALFORMED, Violation};
+use super::super::response::{MALFORMED, Violation};
 
 /// The lease manager's defaults: `LeaseReuseDurationSeconds` and `MaxObjectCount`.
 const REUSE_DURATION: Duration = Duration::from_secs(60);

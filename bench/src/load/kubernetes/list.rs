@@ -3,12 +3,11 @@
 
 use bytes::Bytes;
 
-use super::super::plan::Plan;
-use super::super::response;
-use super::super::scenario::{FinishedOp, OpResult, Scenario};
-use super::super::workload::{MALFORMED, NO_REVISION, STALE_REVISION, Violation};
 use super::resource::{self, end_of};
-use crate::client::{Client, Event, Method, Outcome};
+use crate::client::{Client, Method};
+use crate::load::plan::Plan;
+use crate::load::response::{self, Violation, check_read};
+use crate::load::scenario::{Log, OpResult, Reply, Scenario, Step, Turn};
 
 const INCONSISTENT_PAGE: Violation =
     "wrong response: the keys, count and `more` of a list page contradict each other";
@@ -49,13 +48,8 @@ impl List {
 
     /// Checks a page. `max_revision` is the highest revision that was received before its request was sent.
     pub(super) fn page(&mut self, response: &[u8], max_revision: i64) -> Result<PageResult, Violation> {
-        let page = response::range(response).map_err(|_| MALFORMED)?;
-        if page.revision <= 0 {
-            return Err(NO_REVISION);
-        }
-        if page.revision < max_revision {
-            return Err(STALE_REVISION);
-        }
+        let page = response::range(response)?;
+        check_read(page.revision, max_revision)?;
         if self.revision == 0 {
             (self.revision, self.left, self.count) = (page.revision, page.count, page.count);
         }
@@ -64,7 +58,7 @@ impl List {
             return Err(INCONSISTENT_PAGE);
         }
         let is_within = |key: &[u8]| key >= &self.from[..] && key.starts_with(self.prefix.as_bytes());
-        if kvs > 0 && !(page.is_sorted && is_within(page.first) && is_within(page.last)) {
+        if kvs > 0 && !(page.is_sorted && is_within(page.first.key) && is_within(page.last)) {
             return Err(WRONG_KEYS);
         }
         if !page.more {
@@ -97,28 +91,18 @@ impl Scenario for Listing {
         &["list page"]
     }
 
-    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
-        grpc.call(connection, Method::Range, &self.lists[client].request(), client as u64);
+    fn begin(&mut self, grpc: &mut Client, turn: Turn) {
+        grpc.call(turn.connection, Method::Range, &self.lists[turn.client].request(), turn.client as u64);
     }
 
-    fn on_event(&mut self, _: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
-        let client = event.tag as usize;
-        let result = match event.outcome {
-            Outcome::Response(response) => match self.lists[client].page(response, 0) {
-                Ok(PageResult::More) => {
-                    return finished.push(FinishedOp { client, result: OpResult::Success(0) });
-                }
-                Ok(PageResult::End { count, .. }) if count.cast_unsigned() == self.key_space => {
-                    OpResult::Success(0)
-                }
-                Ok(PageResult::End { .. }) => OpResult::Wrong(WRONG_COUNT),
-                Err(why) => OpResult::Wrong(why),
-            },
-            Outcome::Failed(failure) => OpResult::Failed(failure.clone()),
-            Outcome::Message(_) | Outcome::Ended => unreachable!("only unary calls are made"),
-        };
-        self.lists[client] = self.fresh.clone();
-        finished.push(FinishedOp { client, result });
+    fn on_reply(&mut self, _: &mut Client, reply: Reply<'_>, _: &mut Log) -> OpResult {
+        let mut list = std::mem::replace(&mut self.lists[reply.client], self.fresh.clone());
+        match list.page(reply.response?, 0)? {
+            PageResult::More => self.lists[reply.client] = list,
+            PageResult::End { count, .. } if count.cast_unsigned() == self.key_space => {}
+            PageResult::End { .. } => return Err(WRONG_COUNT.into()),
+        }
+        Ok(Step::Success(0))
     }
 }
 
@@ -129,6 +113,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
+    use crate::load::response::{MALFORMED, NO_REVISION, STALE_REVISION};
 
     fn page(revision: i64, keys: &[&'static str], count: i64, more: bool) -> Vec<u8> {
         let kvs = keys.iter().map(|key| KeyValue { key: (*key).into(), ..KeyValue::default() }).collect();

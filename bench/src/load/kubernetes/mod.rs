@@ -44,7 +44,8 @@ use clap::Args;
 
 use super::arguments::LoadArguments;
 use super::manifests::{Manifests, REPLICAS, RUNNING};
-use super::plan::{Pace, Plan};
+use super::plan::Plan;
+use super::schedule::Pace;
 use crate::error::{Error, Result};
 use crate::measure::{parse_duration, units};
 use resource::Resource;

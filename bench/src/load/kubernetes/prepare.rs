@@ -13,7 +13,7 @@ use super::super::manifests::{Manifests, REPLICAS, RUNNING};
 use super::super::response;
 use super::Cluster;
 use super::resource::{self, Resource, end_of};
-use crate::calls::{CallResult, CallSource, NextCall, drive};
+use crate::calls::{Handled, call_each};
 use crate::client::{Client, Events, Failure, Method, Target, call_unary};
 use crate::error::{Error, Result};
 use crate::measure::Stop;
@@ -47,42 +47,40 @@ pub(super) fn check_empty(grpc: &mut Client, root: &str) -> Result<()> {
     )))
 }
 
-/// Creates the objects. Returns their `mod_revision`s by resource, and the highest revision. Fails with
+/// Creates the objects. Returns their `mod_revision`s by resource. Fails with
 /// [`Error::Usage`] if the server rejects a request, and on Ctrl-C.
 pub(super) fn create(
     grpc: &mut Client,
     cluster: &Cluster,
     manifests: &Manifests,
     stop: &Stop,
-) -> Result<([Vec<i64>; 5], i64)> {
+) -> Result<[Vec<i64>; 5]> {
     let nodes = cluster.nodes as usize;
     let pods = nodes * cluster.pods_per_node as usize;
-    let mut highest = 0;
-    let mut made = |resource, count| -> Result<Vec<i64>> {
-        let revisions = vec![0; count];
-        let mut creations = Creator {
-            resource,
-            root: &cluster.prefix,
-            manifests,
-            next: 0,
-            in_flight: [0; CLIENTS],
-            revisions,
-        };
-        if let Err(error) = drive(grpc, CLIENTS, stop, None, &mut creations) {
-            drain(grpc);
-            return Err(error);
-        }
-        highest = creations.revisions.iter().copied().fold(highest, i64::max);
-        Ok(creations.revisions)
+    let mut made = |resource: Resource, count| -> Result<Vec<i64>> {
+        let mut revisions = vec![0; count];
+        let puts = (0..count).map(|number| {
+            let value = resource.value(manifests, number, RUNNING);
+            (number, resource::put(&resource.key(&cluster.prefix, number), 0, value, 0))
+        });
+        let rejected = |why: String| Error::Usage(format!("cannot create the cluster's objects: {why}"));
+        let created = call_each(grpc, CLIENTS, stop, Method::Txn, puts, |number, done| {
+            match response::txn_of_one(done.response.map_err(|failure| rejected(failure.to_string()))?) {
+                Ok((txn, _)) if txn.succeeded && txn.revision > 0 => revisions[*number] = txn.revision,
+                _ => return Err(rejected("a create transaction did not succeed".to_owned())),
+            }
+            Ok(Handled::Done)
+        });
+        created.inspect_err(|_| drain(grpc))?;
+        Ok(revisions)
     };
-    let all = [
+    Ok([
         made(Resource::Pod, pods)?,
         made(Resource::Node, nodes)?,
         made(Resource::Lease, nodes)?,
         Vec::new(),
         made(Resource::ConfigMap, pods.div_ceil(REPLICAS as usize))?,
-    ];
-    Ok((all, highest))
+    ])
 }
 
 /// Waits for the requests in flight, so that no object is created after the cleanup.
@@ -92,40 +90,6 @@ fn drain(grpc: &mut Client) {
         let page_result = grpc.poll(Instant::now() + QUIET_PERIOD, &mut events);
         if page_result.is_err() || events.is_empty() {
             return;
-        }
-    }
-}
-
-struct Creator<'a> {
-    resource: Resource,
-    root: &'a str,
-    manifests: &'a Manifests,
-    next: usize,
-    in_flight: [usize; CLIENTS],
-    revisions: Vec<i64>,
-}
-
-impl CallSource for Creator<'_> {
-    fn next(&mut self, client: usize, _: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
-        if self.next == self.revisions.len() {
-            return Ok(NextCall::End);
-        }
-        let key = self.resource.key(self.root, self.next);
-        message.extend(resource::put(&key, 0, self.resource.value(self.manifests, self.next, RUNNING), 0));
-        self.in_flight[client] = self.next;
-        self.next += 1;
-        Ok(NextCall::Call(Method::Txn))
-    }
-
-    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
-        let rejected = |why: String| Error::Usage(format!("cannot create the cluster's objects: {why}"));
-        let response = done.response.map_err(|failure| rejected(failure.to_string()))?;
-        match response::txn(response) {
-            Ok(txn) if txn.succeeded && txn.revision > 0 => {
-                self.revisions[self.in_flight[done.client]] = txn.revision;
-                Ok(())
-            }
-            _ => Err(rejected("a create transaction did not succeed".to_owned())),
         }
     }
 }

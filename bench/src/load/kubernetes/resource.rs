@@ -2,11 +2,7 @@
 
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::etcdserverpb::request_op::Request;
-use api::etcdserverpb::response_op::Response;
-use api::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
-};
-use api::mvccpb::KeyValue;
+use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use bytes::Bytes;
 use prost::Message;
 
@@ -117,14 +113,6 @@ fn txn(key: &Bytes, expected: TargetUnion, then: Request, reads_on_failure: bool
     let read = RangeRequest { key: key.clone(), ..RangeRequest::default() };
     let failure = if reads_on_failure { vec![operation(Request::RequestRange(read))] } else { Vec::new() };
     TxnRequest { compare: vec![compare], success: vec![operation(then)], failure }.encode_to_vec()
-}
-
-/// The key that a transaction's failure branch read. All fields are zero if the key does not exist.
-pub(super) fn failure_read(response: &[u8]) -> Option<KeyValue> {
-    match TxnResponse::decode(response).ok()?.responses.into_iter().next()?.response? {
-        Response::ResponseRange(range) => Some(range.kvs.into_iter().next().unwrap_or_default()),
-        _ => None,
-    }
 }
 
 /// Puts the compactor's marker key if its version is unchanged.

@@ -13,6 +13,7 @@ use std::sync::LazyLock;
 
 use prost::encoding::encode_varint;
 
+use super::job::values::scramble;
 use pod::Workload;
 
 pub(super) use pod::{POD_BYTES, RUNNING};
@@ -99,13 +100,11 @@ static WORDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
     words.split(' ').collect()
 });
 
-/// A hash of two numbers (SplitMix64's finalizer).
+/// A hash of two numbers.
 fn mix(one: u64, other: u64) -> u64 {
-    let mut bits =
-        one.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ other.wrapping_mul(0xd6e8_feb8_6659_fd93);
-    bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ bits >> 31
+    scramble(
+        one.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ other.wrapping_mul(0xd6e8_feb8_6659_fd93),
+    )
 }
 
 fn word(one: u64, other: u64) -> &'static str {

@@ -2,9 +2,10 @@
 
 use std::io::Write;
 
-use super::super::response::{Field, Fields, Kv, Malformed, header_revision};
-use super::super::workload::{MALFORMED, NO_REVISION, RequestSource, STALE_REVISION, Violation, encode};
 use super::Isolation;
+use crate::load::encode;
+use crate::load::job::Source;
+use crate::load::response::{self, DIFFERENT_KEY, Kv, MISSING_RESPONSES, Txn, Violation, check_read};
 
 /// Counters are zero-padded to this width, so their size is constant.
 const DIGITS: usize = 20;
@@ -22,7 +23,9 @@ pub(super) struct Attempt {
     pub(super) is_committing: bool,
     /// The highest revision that any client had received when the last call was sent.
     pub(super) max_revision: i64,
-    scratch: Scratch,
+    /// A nested message, whose length must be known before it is appended.
+    request: Vec<u8>,
+    value: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,19 +35,11 @@ struct Read {
     counter: u64,
 }
 
-/// Buffers for nested messages, whose length must be known before they are appended.
-#[derive(Default)]
-struct Scratch {
-    outer: Vec<u8>,
-    inner: Vec<u8>,
-    value: Vec<u8>,
-}
-
 /// The values that a commit writes.
 pub(super) enum Writes<'a> {
     /// The value that was read, plus one.
     Increments,
-    Values(&'a mut RequestSource),
+    Values(&'a mut Source),
 }
 
 impl Attempt {
@@ -81,9 +76,8 @@ impl Attempt {
     ) -> Result<i64, Violation> {
         let base = self.base(isolation);
         let (revision, found) = decode_read(response, &self.keys[self.reads.len()])?;
-        if isolation.has_one_revision() && base.is_none() && revision < self.max_revision {
-            return Err(STALE_REVISION);
-        }
+        let is_linearizable = isolation.has_one_revision() && base.is_none();
+        check_read(revision, if is_linearizable { self.max_revision } else { 0 })?;
         if found.mod_revision > base.unwrap_or(revision) {
             return Err("wrong response: a read returned data newer than its revision");
         }
@@ -98,38 +92,46 @@ impl Attempt {
         mut writes: Writes<'_>,
         message: &mut Vec<u8>,
     ) {
-        let Attempt { keys, reads, scratch, .. } = self;
+        let Attempt { keys, reads, request, value, .. } = self;
         let first = reads.iter().map(|read| read.revision).min().unwrap_or(0);
+        let mut compare = |key: &[u8], result, revision: i64| {
+            request.clear();
+            encode::number(1, result, request);
+            encode::number(2, MOD, request);
+            encode::bytes(3, key, request);
+            encode::choice(6, revision.cast_unsigned(), request);
+            encode::bytes(1, request, message);
+        };
         if isolation != Isolation::ReadCommitted {
-            for (key, read) in keys.iter().zip(&*reads) {
-                scratch.compare(key, EQUAL, read.mod_revision, message);
-            }
+            keys.iter().zip(&*reads).for_each(|(key, read)| compare(key, EQUAL, read.mod_revision));
         }
         if isolation == Isolation::SerializableSnapshots {
-            for key in &*keys {
-                scratch.compare(key, LESS, first + 1, message);
-            }
+            keys.iter().for_each(|key| compare(key, LESS, first + 1));
         }
         for (key, read) in keys.iter().zip(&*reads) {
-            scratch.inner.clear();
             match &mut writes {
-                Writes::Increments => {
-                    write_counter(read.counter + 1, &mut scratch.value);
-                    encode::put(key, &scratch.value, &mut scratch.inner);
-                }
-                Writes::Values(RequestSource { random, values, .. }) => {
-                    encode::put(key, values.next(random), &mut scratch.inner);
-                }
+                Writes::Increments => write_counter(read.counter + 1, value),
+                Writes::Values(source) => source.value(key, value),
             }
-            scratch.operation(2, 2, message);
+            request.clear();
+            encode::put(key, value, request);
+            encode::operation(encode::SUCCESS, encode::PUT, request, message);
         }
-        if isolation.has_one_revision() {
-            for key in &*keys {
-                scratch.inner.clear();
-                encode::bytes(1, key, &mut scratch.inner);
-                scratch.operation(3, 1, message);
-            }
+        for key in keys.iter().filter(|_| isolation.has_one_revision()) {
+            request.clear();
+            encode::bytes(1, key, request);
+            encode::operation(encode::FAILURE, encode::RANGE, request, message);
         }
+    }
+
+    /// Decodes a commit's response. After a conflict, it has the current state of the keys from the failure branch.
+    pub(super) fn decode_commit<'b>(&self, response: &'b [u8]) -> Result<(Txn, Vec<Kv<'b>>), Violation> {
+        let mut reads = Vec::new();
+        let txn = response::txn(response, |index, read| {
+            let key = self.keys.get(index).ok_or(MISSING_RESPONSES)?;
+            decode_read(read, key).map(|(_, found)| reads.push(found))
+        })?;
+        Ok((txn, reads))
     }
 
     /// Handles a conflict. The next attempt uses the reads of the failure branch, or reads again if there are none.
@@ -137,21 +139,22 @@ impl Attempt {
         &mut self,
         isolation: Isolation,
         is_counter: bool,
-        commit: Commit<'_>,
+        commit: Txn,
+        reads: &[Kv<'_>],
     ) -> Result<(), Violation> {
         if !isolation.has_one_revision() {
             self.begin();
             return Ok(());
         }
-        if commit.reads.len() != self.keys.len() || commit.responses != self.keys.len() {
-            return Err("wrong response: a transaction did not return one response per operation");
+        if reads.len() != self.keys.len() || commit.responses != self.keys.len() {
+            return Err(MISSING_RESPONSES);
         }
         let before = self.reads.iter().map(|read| read.mod_revision);
-        if before.eq(commit.reads.iter().map(|found| found.mod_revision)) {
+        if before.eq(reads.iter().map(|found| found.mod_revision)) {
             return Err("wrong response: a transaction conflicted although none of its keys had changed");
         }
         self.reads.clear();
-        for found in commit.reads {
+        for &found in reads {
             self.reads.push(Read::of(commit.revision, found, is_counter)?);
         }
         Ok(())
@@ -162,24 +165,6 @@ impl Read {
     fn of(revision: i64, found: Kv<'_>, is_counter: bool) -> Result<Read, Violation> {
         let counter = if is_counter { counter(found.value)? } else { 0 };
         Ok(Read { revision, mod_revision: found.mod_revision, counter })
-    }
-}
-
-impl Scratch {
-    fn compare(&mut self, key: &[u8], result: u64, revision: i64, message: &mut Vec<u8>) {
-        self.inner.clear();
-        encode::number(1, result, &mut self.inner);
-        encode::number(2, MOD, &mut self.inner);
-        encode::bytes(3, key, &mut self.inner);
-        encode::choice(6, revision.cast_unsigned(), &mut self.inner);
-        encode::bytes(1, &self.inner, message);
-    }
-
-    /// Wraps `inner` as a `RequestOp` in `field`, and appends it to `branch` of the transaction.
-    fn operation(&mut self, branch: u8, field: u8, message: &mut Vec<u8>) {
-        self.outer.clear();
-        encode::bytes(field, &self.inner, &mut self.outer);
-        encode::bytes(branch, &self.outer, message);
     }
 }
 
@@ -198,67 +183,14 @@ pub(super) fn counter(value: &[u8]) -> Result<u64, Violation> {
     number.ok_or("wrong response: a counter has a value that no transaction wrote")
 }
 
-// Decodes responses that contain values, without copying.
-
 /// Decodes a single-key `RangeResponse` into its header revision and the key's state.
 pub(super) fn decode_read<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, Kv<'b>), Violation> {
-    let (revision, found) = range(response, key)?;
-    if revision <= 0 { Err(NO_REVISION) } else { Ok((revision, found)) }
-}
-
-fn range<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, Kv<'b>), Violation> {
-    let (mut revision, mut found, mut kvs) = (0, Kv::default(), 0);
-    let mut fields = Fields(response);
-    while let Some(field) = fields.next().map_err(malformed)? {
-        match field {
-            (1, Field::Bytes(header)) => revision = header_revision(header).map_err(malformed)?,
-            (2, Field::Bytes(kv)) => {
-                found = Kv::read(kv).map_err(malformed)?;
-                kvs += 1;
-                if found.key != key || kvs > 1 {
-                    return Err("wrong response: a read returned a different key than requested");
-                }
-            }
-            _ => {}
-        }
+    let range = response::range(response)?;
+    if range.kvs > u64::from(range.first.key == key) {
+        Err(DIFFERENT_KEY)
+    } else {
+        Ok((range.revision, range.first))
     }
-    Ok((revision, found))
-}
-
-fn malformed(Malformed: Malformed) -> Violation {
-    MALFORMED
-}
-
-/// The `TxnResponse` of a commit.
-pub(super) struct Commit<'b> {
-    pub(super) revision: i64,
-    pub(super) succeeded: bool,
-    pub(super) responses: usize,
-    /// After a conflict: the current state of the keys, from the failure branch.
-    pub(super) reads: Vec<Kv<'b>>,
-}
-
-/// Decodes a commit's response. `keys` are the transaction's keys, in request order.
-pub(super) fn decode_commit<'b>(response: &'b [u8], keys: &[Vec<u8>]) -> Result<Commit<'b>, Violation> {
-    let mut commit = Commit { revision: 0, succeeded: false, responses: 0, reads: Vec::new() };
-    let mut fields = Fields(response);
-    while let Some(field) = fields.next().map_err(malformed)? {
-        match field {
-            (1, Field::Bytes(header)) => commit.revision = header_revision(header).map_err(malformed)?,
-            (2, Field::Number(succeeded)) => commit.succeeded = succeeded != 0,
-            (3, Field::Bytes(response)) => {
-                let key = keys.get(commit.responses);
-                commit.responses += 1;
-                if let (Some((1, Field::Bytes(response))), Some(key)) =
-                    (Fields(response).next().map_err(malformed)?, key)
-                {
-                    commit.reads.push(range(response, key)?.1);
-                }
-            }
-            _ => {}
-        }
-    }
-    if commit.revision <= 0 { Err(NO_REVISION) } else { Ok(commit) }
 }
 
 #[cfg(test)]
@@ -342,7 +274,7 @@ mod tests {
     fn rejects_impossible_reads() {
         let fresh = || Attempt { keys: vec![b"a".to_vec()], max_revision: 5, ..Attempt::default() };
         let take = |isolation, response: &[u8]| fresh().take_read(isolation, true, response).unwrap_err();
-        assert_eq!(take(Isolation::Serializable, &read("a", 4, 1, "1")), STALE_REVISION);
+        assert_eq!(take(Isolation::Serializable, &read("a", 4, 1, "1")), response::STALE_REVISION);
         assert!(fresh().take_read(Isolation::RepeatableReads, true, &read("a", 4, 1, "1")).is_ok());
         let text = take(Isolation::Serializable, &read("a", 6, 7, "1"));
         assert!(text.contains("newer than its revision"), "{text}");

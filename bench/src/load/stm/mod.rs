@@ -21,17 +21,19 @@
 
 mod attempt;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clap::{Args, ValueEnum};
 
 use super::document::Verified;
+use super::encode;
+use super::job::Source;
 use super::plan::Plan;
-use super::scenario::{FinishedOp, OpResult, Scenario};
+use super::response::{MISSING_RESPONSES, NOT_SUCCEEDED, Violation, check_read, check_write};
+use super::scenario::{Log, OpResult, Reply, Scenario, Step, Turn};
 use super::stats::Stats;
-use super::workload::{RequestSource, STALE_REVISION, Violation, check_write, encode};
-use crate::calls::{CallResult, CallSource, NextCall, drive};
-use crate::client::{Client, Event, Method, Outcome};
+use crate::calls::{CallResult, Handled, call_each};
+use crate::client::{Client, Method};
 use crate::error::{Error, Result};
 use crate::measure::{Stop, units, value_name};
 use attempt::{Attempt, Writes};
@@ -72,36 +74,26 @@ impl StmLoad {
 
 pub(super) struct Stm {
     load: StmLoad,
-    source: RequestSource,
-    /// The start of the measurement. Earlier conflicts are not counted.
-    start: Instant,
+    source: Source,
     /// One per client.
     attempts: Vec<Attempt>,
     numbers: Vec<u64>,
     /// The highest revision received so far.
     max_revision: i64,
     message: Vec<u8>,
-    conflicts: u64,
     committed: u64,
     unknown: u64,
 }
 
-enum Next {
-    Call,
-    Finished,
-}
-
 impl Stm {
-    pub(super) fn new(load: StmLoad, source: RequestSource, clients: usize, start: Instant) -> Stm {
+    pub(super) fn new(load: StmLoad, source: Source, clients: usize) -> Stm {
         Stm {
             load,
             source,
-            start,
             attempts: (0..clients).map(|_| Attempt::default()).collect(),
             numbers: Vec::new(),
             max_revision: 0,
             message: Vec::new(),
-            conflicts: 0,
             committed: 0,
             unknown: 0,
         }
@@ -110,18 +102,17 @@ impl Stm {
     /// Chooses distinct keys for a client's next transaction.
     fn choose(&mut self, client: usize) {
         self.numbers.clear();
-        let RequestSource { random, keys, .. } = &mut self.source;
         for _ in 0..self.load.keys_per_txn {
-            let mut number = keys.number(random);
+            let mut number = self.source.number();
             while self.numbers.contains(&number) {
-                number = keys.after(number);
+                number = (number + 1) % self.load.txn_keyspace;
             }
             self.numbers.push(number);
         }
         let attempt = &mut self.attempts[client];
         attempt.keys.resize_with(self.numbers.len(), Vec::new);
         for (number, key) in self.numbers.iter().zip(&mut attempt.keys) {
-            keys.write(*number, key);
+            self.source.job.keys.write(*number, key);
         }
     }
 
@@ -142,34 +133,39 @@ impl Stm {
         grpc.call(connection, method, &self.message, client as u64);
     }
 
-    fn on_response(&mut self, client: usize, response: &[u8], at: Instant) -> Result<Next, Violation> {
+    fn on_response(
+        &mut self,
+        client: usize,
+        response: &[u8],
+        at: Instant,
+        log: &mut Log,
+    ) -> Result<Step, Violation> {
         let isolation = self.load.isolation;
         let attempt = &mut self.attempts[client];
         if !attempt.is_committing {
             let revision = attempt.take_read(isolation, self.load.verify, response)?;
             self.max_revision = self.max_revision.max(revision);
-            return Ok(Next::Call);
+            return Ok(Step::Pending);
         }
-        let commit = attempt::decode_commit(response, &attempt.keys)?;
+        let (commit, reads) = attempt.decode_commit(response)?;
+        check_read(commit.revision, 0)?;
         if commit.succeeded {
             if commit.responses != attempt.keys.len() {
-                return Err("wrong response: a transaction did not return one response per operation");
+                return Err(MISSING_RESPONSES);
             }
             self.max_revision = check_write(commit.revision, attempt.max_revision)?.max(self.max_revision);
             attempt.is_committing = false;
             self.committed += 1;
-            return Ok(Next::Finished);
+            return Ok(Step::Success(0));
         }
         attempt.is_committing = false;
         if isolation == Isolation::ReadCommitted {
-            return Err("wrong response: a transaction without conditions did not succeed");
+            return Err(NOT_SUCCEEDED);
         }
-        if commit.revision < attempt.max_revision {
-            return Err(STALE_REVISION);
-        }
-        attempt.conflict(isolation, self.load.verify, commit)?;
-        self.conflicts += u64::from(at >= self.start);
-        Ok(Next::Call)
+        check_read(commit.revision, attempt.max_revision)?;
+        attempt.conflict(isolation, self.load.verify, commit, &reads)?;
+        log.stats.count(CONFLICTS, (at >= log.start).into());
+        Ok(Step::Pending)
     }
 }
 
@@ -178,34 +174,30 @@ impl Scenario for Stm {
         &["transaction"]
     }
 
-    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
+    fn begin(&mut self, grpc: &mut Client, Turn { client, connection, .. }: Turn) {
         self.choose(client);
         self.attempts[client].begin();
         self.call(grpc, connection, client);
     }
 
-    fn on_event(&mut self, grpc: &mut Client, event: &Event<'_>, finished: &mut Vec<FinishedOp>) {
-        let client = event.tag as usize;
-        let result = match event.outcome {
-            Outcome::Response(response) => match self.on_response(client, response, event.at) {
-                Ok(Next::Call) => return self.call(grpc, event.connection, client),
-                Ok(Next::Finished) => OpResult::Success(0),
-                Err(why) => OpResult::Wrong(why),
-            },
-            Outcome::Failed(failure) => OpResult::Failed(failure.clone()),
-            Outcome::Message(_) | Outcome::Ended => unreachable!("only unary calls are made"),
-        };
-        self.unknown += u64::from(std::mem::take(&mut self.attempts[client].is_committing));
-        finished.push(FinishedOp { client, result });
+    fn on_reply(&mut self, grpc: &mut Client, reply: Reply<'_>, log: &mut Log) -> OpResult {
+        let Reply { client, connection, at, response } = reply;
+        let result = response
+            .map_err(Into::into)
+            .and_then(|response| Ok(self.on_response(client, response, at, log)?));
+        match result {
+            Ok(Step::Pending) => self.call(grpc, connection, client),
+            _ => self.unknown += u64::from(std::mem::take(&mut self.attempts[client].is_committing)),
+        }
+        result
     }
 
     fn needs_drain(&self) -> bool {
         self.load.verify
     }
 
-    fn close(&mut self, _: &mut Client, stats: &mut Stats) {
+    fn close(&mut self, _: &mut Client, Log { stats, .. }: &mut Log) {
         let in_flight = self.attempts.iter().filter(|attempt| attempt.is_committing).count() as u64;
-        stats.count(CONFLICTS, self.conflicts);
         stats.count(COMMITTED, self.committed);
         stats.count(UNKNOWN, self.unknown + in_flight);
     }
@@ -239,109 +231,50 @@ impl Isolation {
 const CLIENTS: usize = 64;
 /// Verification fails after this many rejected requests.
 const MAX_REJECTIONS: u32 = 1_000;
-/// How often an idle client checks for a request to retry.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Sets all counters to zero. Fails if a counter cannot be set, and on Ctrl-C.
 pub(super) fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
-    Counters::drive(plan, stop, Kind::Fill)?;
-    Ok(())
+    let mut zero = Vec::new();
+    attempt::write_counter(0, &mut zero);
+    for_each_counter(plan, stop, Method::Put, &zero, |_, _| Ok(()))
 }
 
 /// Reads the sum of the counters and pairs it with the committed increments. Fails if the counters cannot be read.
 pub(super) fn verify(plan: &Plan, load: StmLoad, stats: &Stats) -> Result<Verified> {
+    let mut found = 0;
     // This is quick, so it also runs after Ctrl-C.
-    let found = Counters::drive(plan, &Stop::default(), Kind::Sum)?;
+    for_each_counter(plan, &Stop::default(), Method::Range, b"", |key, response| {
+        let (revision, kv) = attempt::decode_read(response, key)?;
+        check_read(revision, 0)?;
+        attempt::counter(kv.value).map(|counter| found += counter)
+    })?;
     let counted = |what| stats.counts.get(what).copied().unwrap_or(0) * load.keys_per_txn;
     Ok(Verified { committed: counted(COMMITTED), unknown: counted(UNKNOWN), found })
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Fill,
-    Sum,
-}
-
-struct Counters<'a> {
-    plan: &'a Plan,
-    kind: Kind,
-    /// The next counter that has not been requested.
-    next: u64,
-    retries: Vec<u64>,
-    rejected: u32,
-    /// The number and key of each client's current counter.
-    request_kind: Vec<(u64, Vec<u8>)>,
-    outstanding: usize,
-    sum: u64,
-}
-
-impl Counters<'_> {
-    fn drive(plan: &Plan, stop: &Stop, kind: Kind) -> Result<u64> {
-        let request_kind = vec![(0, Vec::new()); CLIENTS];
-        let mut counters = Counters {
-            plan,
-            kind,
-            next: 0,
-            retries: Vec::new(),
-            rejected: 0,
-            request_kind,
-            outstanding: 0,
-            sum: 0,
-        };
-        drive(&mut Client::connect(&plan.target, 1)?, CLIENTS, stop, None, &mut counters)?;
-        Ok(counters.sum)
-    }
-}
-
-impl CallSource for Counters<'_> {
-    fn next(&mut self, client: usize, now: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
-        let number = match self.retries.pop() {
-            Some(number) => number,
-            None if self.next < self.plan.key_space => {
-                self.next += 1;
-                self.next - 1
-            }
-            None if self.outstanding > 0 => return Ok(NextCall::At(now + POLL_INTERVAL)),
-            None => return Ok(NextCall::End),
-        };
-        self.outstanding += 1;
-        let (request_kind, key) = &mut self.request_kind[client];
-        *request_kind = number;
-        self.plan.key_format.write(number, self.plan.key_size, key);
-        Ok(NextCall::Call(match self.kind {
-            Kind::Fill => {
-                let mut zero = Vec::new();
-                attempt::write_counter(0, &mut zero);
-                encode::put(key, &zero, message);
-                Method::Put
-            }
-            Kind::Sum => {
-                encode::bytes(1, key, message);
-                Method::Range
-            }
-        }))
-    }
-
-    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
-        let failed =
-            |what: &dyn std::fmt::Display| Error::Wrong(format!("--verify: cannot access a counter: {what}"));
-        self.outstanding -= 1;
-        let (number, key) = &self.request_kind[done.client];
-        match (done.response, self.kind) {
-            (Err(failure), _) => {
-                self.rejected += 1;
-                if self.rejected > MAX_REJECTIONS || failure.is_lost() {
-                    return Err(failed(failure));
-                }
-                self.retries.push(*number);
-            }
-            (Ok(_), Kind::Fill) => {}
-            (Ok(response), Kind::Sum) => {
-                let counter =
-                    attempt::decode_read(response, key).and_then(|(_, found)| attempt::counter(found.value));
-                self.sum += counter.map_err(|why| failed(&why))?;
-            }
+/// Without a `value`, a request has only the key, which is the first field of a put and of a range.
+fn for_each_counter(
+    plan: &Plan,
+    stop: &Stop,
+    method: Method,
+    value: &[u8],
+    mut check: impl FnMut(&[u8], &[u8]) -> Result<(), Violation>,
+) -> Result<()> {
+    let (keys, mut rejected) = (plan.keys(), 0);
+    let requests = (0..plan.key_space).map(|number| {
+        let (key, mut message) = (keys.key(number), Vec::new());
+        encode::put(&key, value, &mut message);
+        (key, message)
+    });
+    let failed =
+        |what: &dyn std::fmt::Display| Error::Wrong(format!("--verify: cannot access a counter: {what}"));
+    let done = |key: &Vec<u8>, done: CallResult<'_>| match done.response {
+        Ok(response) => check(key, response).map(|()| Handled::Done).map_err(|why| failed(&why)),
+        Err(failure) if rejected >= MAX_REJECTIONS || failure.is_lost() => Err(failed(failure)),
+        Err(_) => {
+            rejected += 1;
+            Ok(Handled::Repeat)
         }
-        Ok(())
-    }
+    };
+    call_each(&mut Client::connect(&plan.target, 1)?, CLIENTS, stop, method, requests, done)
 }

@@ -6,62 +6,22 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use prost::Message;
 
-use super::super::response::Malformed;
-use super::super::stats::Stats;
-use super::super::workload::{MALFORMED, Violation};
 use super::Response;
-use crate::client::{Client, Event, Events, Method, Outcome, StreamId};
+use crate::calls::wait;
+use crate::client::{Client, Events, Method, Outcome, StreamId};
 use crate::error::{Error, Result};
 use crate::load::scenario::STREAM_TAG;
 use crate::measure::Stop;
+use crate::runner::POLL_INTERVAL;
 
-/// How often the loop checks for Ctrl-C.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The server counts as failed if it creates no watch for this long.
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-#[derive(Debug, Default)]
-pub(crate) struct Created {
-    pub(super) streams: Vec<StreamId>,
-    /// For each watch: the time of its request relative to the first, and the latency of its creation.
-    took: Vec<(Duration, Duration)>,
-}
-
-impl Created {
-    /// Moves the creation latencies into `stats`.
-    pub(crate) fn flush_to(&mut self, kind: usize, stats: &mut Stats) {
-        self.took.drain(..).for_each(|(since, latency)| stats.before(kind, since, latency));
-    }
-}
-
-/// A decoded event on a watch stream.
-pub(crate) enum WatchMessage<'e> {
-    /// A response, possibly with events.
-    Watch(Response<'e>),
-    Canceled(Response<'e>),
-    Wrong(Violation),
-    /// The stream was closed, for this reason.
-    End(String),
-}
-
-pub(crate) fn parse_event<'e>(event: &Event<'e>) -> WatchMessage<'e> {
-    match event.outcome {
-        Outcome::Message(message) => match Response::read(message) {
-            Ok(response) if response.canceled => WatchMessage::Canceled(response),
-            Ok(response) => WatchMessage::Watch(response),
-            Err(Malformed) => WatchMessage::Wrong(MALFORMED),
-        },
-        Outcome::Failed(failure) => WatchMessage::End(failure.to_string()),
-        Outcome::Ended | Outcome::Response(_) => {
-            WatchMessage::End("the server ended a watch stream".to_owned())
-        }
-    }
-}
 
 /// Opens `streams` streams and creates the watches, both round-robin. As in etcd's client, each stream creates one
 /// watch at a time.
 ///
-/// Watch `n` gets `watch_id` `n + 1`, so the id identifies the watch across all streams.
+/// Watch `n` gets `watch_id` `n + 1`, so the id identifies the watch across all streams. `on_created` gets the time of a
+/// watch's request relative to the first, and its latency.
 ///
 /// # Errors
 /// [`Error::Usage`] with the server's message if it rejects a watch, or Ctrl-C.
@@ -70,18 +30,18 @@ pub(crate) fn create(
     streams: usize,
     watches: Vec<WatchCreateRequest>,
     stop: &Stop,
-) -> Result<Created> {
+    mut on_created: impl FnMut(Duration, Duration),
+) -> Result<Vec<StreamId>> {
     let numbered = watches.into_iter().zip(1..);
     let requests: Vec<Vec<u8>> =
         numbered.map(|(request, watch_id)| create_request(request, watch_id)).collect();
     let connections = client.connections();
-    let mut created = Created::default();
-    let began = Instant::now();
+    let (began, mut opened, mut created) = (Instant::now(), Vec::new(), 0);
     // The watch that each stream is creating now, and when its request was sent.
     let mut current: Vec<(usize, Instant)> = Vec::with_capacity(streams);
     for number in 0..streams {
         let stream = client.open(number % connections, Method::Watch, STREAM_TAG | number as u64);
-        created.streams.push(stream);
+        opened.push(stream);
         current.push((number, Instant::now()));
         if let Some(request) = requests.get(number) {
             client.send(stream, request);
@@ -89,11 +49,9 @@ pub(crate) fn create(
     }
     let mut events = Events::new();
     let mut last_response_at = Instant::now();
-    while created.took.len() < requests.len() {
+    while created < requests.len() {
         stop.check()?;
-        client
-            .poll(Instant::now() + POLL_INTERVAL, &mut events)
-            .map_err(|error| Error::Wrong(format!("cannot wait for watches: {error}")))?;
+        wait(client, Instant::now() + POLL_INTERVAL, &mut events)?;
         for event in events.iter() {
             last_response_at = event.at;
             let rejected = |why: String| Error::Usage(format!("cannot watch: {why}"));
@@ -122,21 +80,22 @@ pub(crate) fn create(
                     response.watch_id
                 )));
             }
-            created.took.push((sent.duration_since(began), event.at.saturating_duration_since(*sent)));
+            on_created(*sent - began, event.at - *sent);
+            created += 1;
             *watch += streams;
             *sent = Instant::now();
             if let Some(request) = requests.get(*watch) {
-                client.send(created.streams[number], request);
+                client.send(opened[number], request);
             }
         }
         if last_response_at.elapsed() > TIMEOUT {
-            let (there, all) = (created.took.len(), requests.len());
+            let all = requests.len();
             return Err(Error::Usage(format!(
-                "cannot watch: the server created {there} of {all} watches, and then no more for {TIMEOUT:?}"
+                "cannot watch: the server created {created} of {all} watches, and then no more for {TIMEOUT:?}"
             )));
         }
     }
-    Ok(created)
+    Ok(opened)
 }
 
 pub(super) fn create_request(request: WatchCreateRequest, watch_id: i64) -> Vec<u8> {

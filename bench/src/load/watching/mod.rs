@@ -17,14 +17,19 @@ mod get;
 mod tracker;
 mod watch;
 
+use std::time::Instant;
+
 use clap::{Arg, Args};
 
+use super::job::ReadOptions;
 use super::plan::Plan;
-use super::response::{Field, Fields, Kv, Malformed, header_revision};
-use super::workload::ReadOptions;
+use super::response::{Field, Fields, Kv, Violation, header_revision};
+use super::scenario::Log;
+use crate::client::{self, Outcome};
 use crate::error::{Error, Result};
+use crate::measure::units::counted_plain;
 
-pub(super) use create::{Created, WatchMessage, create, parse_event};
+pub(super) use create::create;
 pub(super) use get::WatchGet;
 pub(super) use watch::{Watch, WatchMode};
 
@@ -79,9 +84,16 @@ impl WatchOptions {
     pub(crate) fn details(&self) -> String {
         let WatchOptions { streams, watchers, watched_keys, prev_kv } = self;
         let prev_kv = if *prev_kv { ", with prev-kv" } else { "" };
-        let some = |count: u32, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
+        let some = |count: u32, what| counted_plain(count.into(), what);
         let (watchers, streams) = (some(*watchers, "watcher"), some(*streams, "stream"));
         format!("{watchers} on {streams}, {}{prev_kv}", some(*watched_keys, "watched key"))
+    }
+
+    /// The share of one thread.
+    fn of_thread(&self, plan: &Plan, thread: usize) -> WatchOptions {
+        let [streams, watchers, watched_keys] = [self.streams, self.watchers, self.watched_keys]
+            .map(|all| plan.share(thread, all as usize) as u32);
+        WatchOptions { streams, watchers, watched_keys, prev_kv: self.prev_kv }
     }
 
     /// Fails with [`Error::Usage`] if the flags conflict with each other or with the plan.
@@ -157,7 +169,18 @@ pub(crate) struct Event<'b> {
 const EVENTS: u64 = 11;
 
 impl<'b> Response<'b> {
-    pub(crate) fn read(message: &'b [u8]) -> Result<Response<'b>, Malformed> {
+    /// `None` if it is malformed, which is recorded. Fails with the reason if the stream has ended.
+    pub(super) fn of(event: &client::Event<'b>, log: &mut Log) -> Result<Option<Response<'b>>, String> {
+        match event.outcome {
+            Outcome::Message(message) => {
+                Ok(Response::read(message).map_err(|why| log.wrong(why, event.at)).ok())
+            }
+            Outcome::Failed(failure) => Err(failure.to_string()),
+            Outcome::Ended | Outcome::Response(_) => Err("the server ended a watch stream".to_owned()),
+        }
+    }
+
+    fn read(message: &'b [u8]) -> Result<Response<'b>, Violation> {
         let mut response = Response { message, ..Response::default() };
         let mut fields = Fields(message);
         while let Some(field) = fields.next()? {
@@ -186,8 +209,18 @@ impl<'b> Response<'b> {
         }
     }
 
-    /// Calls `each` for every event, in order.
-    pub(crate) fn events(&self, mut each: impl FnMut(Event<'b>)) -> Result<(), Malformed> {
+    /// Calls `check` for every event, in order, and records what is wrong. They were read at `at`.
+    pub(super) fn check_events(
+        &self,
+        at: Instant,
+        log: &mut Log,
+        mut check: impl FnMut(Event<'b>, &mut Log) -> Result<(), Violation>,
+    ) {
+        let read = self.events(|event| check(event, log).unwrap_or_else(|why| log.wrong(why, at)));
+        read.unwrap_or_else(|why| log.wrong(why, at));
+    }
+
+    fn events(&self, mut each: impl FnMut(Event<'b>)) -> Result<(), Violation> {
         let mut fields = Fields(self.message);
         while let Some(field) = fields.next()? {
             if let (EVENTS, Field::Bytes(event)) = field {
@@ -199,7 +232,7 @@ impl<'b> Response<'b> {
 }
 
 impl<'b> Event<'b> {
-    fn read(message: &'b [u8]) -> Result<Event<'b>, Malformed> {
+    fn read(message: &'b [u8]) -> Result<Event<'b>, Violation> {
         let mut event = Event::default();
         let mut fields = Fields(message);
         while let Some(field) = fields.next()? {

@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
 
-use super::super::workload::Violation;
+use crate::load::response::Violation;
 
 pub(super) const DUPLICATE_EVENT: Violation = "wrong response: a watch delivered an event twice";
 pub(super) const OUT_OF_ORDER: Violation = "wrong response: a watch delivered an event out of order";

@@ -7,17 +7,18 @@ mod tests;
 use std::path::Path;
 use std::time::Duration;
 
-use clap::{Args, Parser};
+use clap::Args;
 use properties::Properties;
 
 use super::arguments::{Load, LoadArguments};
 use super::distribution::{Distribution, Lengths, Skew};
 use super::embedded::Session;
 use super::job::store::Store;
+use super::job::values::{MAX_VALUE_BYTES, ValueSizes};
 use super::job::{Action, Job};
 use super::keys::{Choice, KeyFormat, Keys, YCSB_PREFIX};
-use super::plan::{End, Kind, Plan};
-use super::values::{MAX_VALUE_BYTES, ValueSizes};
+use super::plan::{Kind, Plan};
+use super::schedule::End;
 use crate::error::{Error, Result};
 use crate::measure::{note, printable, read_text, units};
 use crate::runner::series::Steady;
@@ -55,21 +56,13 @@ pub(crate) struct YcsbArguments {
     properties: Vec<String>,
 }
 
-#[derive(Parser)]
-struct CommandLine {
-    #[command(flatten)]
-    load: Load<YcsbArguments>,
-}
-
 fn parse<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<Plan> {
-    let line = CommandLine::try_parse_from(["ycsb"].into_iter().chain(words));
-    let Load { own, shared } = line.map_err(|error| Error::Usage(error.to_string()))?.load;
+    let Load { own, shared } = Load::parse(words)?;
     Plan::ycsb(&own, &shared)
 }
 
 /// Runs the workloads one after another on one store, as YCSB's manual does, and returns their rates over the last
-/// three quarters. `flags` are those
-/// of `graven-bench ycsb`, with `--engine`. `open` is called for the preload, and again after it.
+/// three quarters. `flags` are those of `graven-bench ycsb`, with `--engine`. `open` is called for the preload, and again after it.
 pub fn ycsb_rates(
     workloads: &[&str],
     flags: &[&str],
@@ -157,7 +150,8 @@ impl Plan {
             scan_keys,
             updates_read,
             max_time,
-            ..plan.new_job(keys, field_bytes, arguments)
+            batch: arguments.batch as usize,
+            ..plan.new_job(keys, field_bytes)
         };
         plan.with_job(job)
     }
@@ -267,7 +261,7 @@ fn keys(
         keys: properties.number("exponential.frac", 1e-9..=1e3)?.unwrap_or(Skew::EXPONENTIAL.keys),
         requests: percentile.map_or(Skew::EXPONENTIAL.requests, |percent| percent / 100.0),
     };
-    let keys = plan.keys(&Default::default());
+    let keys = plan.keys();
     Ok(match plan.distribution {
         Distribution::Zipf => {
             // YCSB leaves room for twice the expected inserts. With far more, it would mostly draw absent keys.

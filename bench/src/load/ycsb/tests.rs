@@ -4,7 +4,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
-use crate::load::job::Operation;
+use crate::load::job::{Operation, Source};
 
 const SEED: u64 = 5;
 const DRAWS: usize = 100_000;
@@ -99,13 +99,15 @@ fn the_workloads_have_the_proportions_and_the_records_of_ycsb() {
         ("e", [0, 0, 5, 95, 0]),
         ("F", [50, 0, 0, 0, 50]),
     ] {
-        let (mut job, mut operation) = (job(&format!("{letter} -p fieldlength=2")), Operation::default());
-        assert_fits(letter, &percents.map(f64::from), |random| {
-            job.next(random, &mut operation);
-            assert!(
-                operation.keys[0].starts_with(b"user")
-                    && operation.values.iter().all(|value| value.len() == 20)
-            );
+        let job = job(&format!("{letter} -p fieldlength=2"));
+        let (mut source, mut operation) =
+            (Source::new(&job, ChaCha8Rng::seed_from_u64(SEED)), Operation::default());
+        let mut value = Vec::new();
+        source.value(b"user1", &mut value);
+        assert_eq!(value.len(), 20);
+        assert_fits(letter, &percents.map(f64::from), |_| {
+            source.next(&mut operation);
+            assert!(operation.keys[0].starts_with(b"user"));
             operation.action as u64
         });
     }
@@ -185,9 +187,11 @@ fn no_properties_cause_a_panic() {
         let mut pick = |words: &[&'static str]| words[random.random_range(0..words.len())];
         let line = format!("e -p {}={} -p {}={}", pick(&names), pick(&values), pick(&names), pick(&values));
         println!("seed {seed}: {line}");
-        if let Ok(Plan { job: Some(mut job), .. }) = plan(&line) {
+        if let Ok(Plan { job: Some(job), .. }) = plan(&line) {
             valid += 1;
-            assert!((0..20).all(|_| job.next(&mut random, &mut Operation::default())));
+            let mut source = Source::new(&job, random);
+            assert!((0..20).all(|_| source.next(&mut Operation::default())));
+            source.value(b"user1", &mut Vec::new());
         }
     }
     assert!(valid > 10, "{valid}");

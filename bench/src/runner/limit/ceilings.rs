@@ -84,6 +84,9 @@ pub struct Ceiling {
     pub device: Option<Traffic>,
     /// What kept the rate from being higher. A cgroup or the CPU can keep a load from reaching the device's limit.
     pub limit: Limit,
+    /// Whether it has reached a limit of the device. Which one follows from all ceilings of the run.
+    #[serde(skip)]
+    pub is_of_device: bool,
 }
 
 /// The operations of a [`Ceiling`].

@@ -13,7 +13,7 @@ pub(crate) use ceilings::{Ceilings, SLOWER_SHARE};
 
 use super::counters::{APPLY, Counters, LOG, Resources, ratio};
 use crate::measure::printable;
-use crate::measure::units::{bytes, number, rounded};
+use crate::measure::units::{self, bytes, number, rounded};
 
 /// The least share of a limit.
 const MIN_SHARE: f64 = 0.8;
@@ -88,7 +88,13 @@ impl<'a> Evidence<'a> {
             candidates.iter_mut().for_each(|it| it.min_share = LOW_SHARE);
         }
         candidates.extend(self.quota());
-        let others_share = candidates.iter().map(|candidate| candidate.share).fold(0.0, f64::max);
+        // Deep reads can keep the processors busy even without the engine. Such a ceiling says nothing about the device.
+        let is_rival = |it: &&Candidate<'_>| {
+            !it.ceiling.is_some_and(|it| {
+                it.load == DeviceLoad::RandomRead && matches!(it.limit, Limit::Cpu | Limit::Unknown)
+            })
+        };
+        let others_share = candidates.iter().filter(is_rival).map(|it| it.share).fold(0.0, f64::max);
         candidates.push(self.processors(others_share));
         let (limit, reason) =
             choose(candidates).unwrap_or_else(|nearest| self.without_full_resource(&nearest));
@@ -154,7 +160,13 @@ impl<'a> Evidence<'a> {
             _ if nearest.share >= nearest.min_share => "The evidence is unclear:".to_owned(),
             _ => "Nothing was clearly used up:".to_owned(),
         };
-        (Limit::Unknown, format!("{lead} {}.", nearest.evidence))
+        let callers = match self.work {
+            Work::Reads { .. } => {
+                format!(" The callers waited for {} of their time.", percent(1.0 - self.runnable_share))
+            }
+            _ => String::new(),
+        };
+        (Limit::Unknown, format!("{lead} {}.{callers}", nearest.evidence))
     }
 
     /// Compares `rate` with the ceiling of its time. `best` is the highest of its kind.
@@ -361,8 +373,9 @@ pub(crate) fn fullest_stage(total: &Counters) -> Option<String> {
     Some(format!("{}, {busy} busy and {waiting} waiting", printable(name)))
 }
 
-fn percent(share: f64) -> String {
-    format!("{:.0} %", share * 100.0)
+/// In whole percents.
+pub(crate) fn percent(share: f64) -> String {
+    units::percent((share * 100.0).round() / 100.0)
 }
 
 #[cfg(test)]

@@ -228,6 +228,18 @@ fn busy_processors_are_not_the_limit_of_threads_that_wait_for_the_device() {
 }
 
 #[test]
+fn a_ceiling_of_reads_that_was_short_of_cpu_is_no_rival_of_saturated_processors() {
+    for (of_ceiling, expected) in [(Limit::Unknown, Limit::Cpu), (Limit::DeviceReads, Limit::Unknown)] {
+        let found = limit_after(|case| {
+            (case.work, case.ceilings.all[3].limit) = (Work::Reads { depth: 1 }, of_ceiling);
+            (case.total.keys, case.requests().reads) = (3_100.0, 3_100.0);
+            (case.total.cpu_seconds, case.total.idle_ticks) = (1.54, 28.0);
+        });
+        assert_eq!(found, expected);
+    }
+}
+
+#[test]
 fn slow_syncs_are_no_evidence_while_the_cpu_is_short() {
     let saturated = |case: &mut Case| (case.stage(LOG).count, case.total.idle_ticks) = (150.0, 0.0);
     let near_quota =

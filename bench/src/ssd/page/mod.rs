@@ -10,8 +10,8 @@ use crate::measure::report::{
 };
 use crate::measure::units::{bytes, counted_plain, micros, number, rounded, seconds};
 use crate::measure::{BLOCK, Cell, Latencies, Table, Tone, printable};
-use crate::runner::series;
-use crate::ssd::report::{Ceiling, DeviceLoad, Ending, Load, MIB, Report, Row, share_text};
+use crate::runner::series::{self, MIB};
+use crate::ssd::report::{Ceiling, DeviceLoad, Ending, Load, Report, Row, share_text};
 
 const UNKNOWN: &str = "unknown";
 

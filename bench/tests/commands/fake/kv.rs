@@ -80,7 +80,9 @@ impl State {
         let returned = if range.count_only { 0 } else { limit };
         let show = |kv: &KeyValue| {
             let value = if range.keys_only { Bytes::new() } else { kv.value.clone() };
-            KeyValue { value, ..kv.clone() }
+            let mut value = value.to_vec();
+            value.iter_mut().take(self.faults.changes_values.into()).for_each(|byte| *byte ^= 1);
+            KeyValue { value: value.into(), ..kv.clone() }
         };
         RangeResponse {
             header: None,

@@ -50,6 +50,8 @@ pub(crate) struct Faults {
     pub(crate) watch: Option<(watch::Fault, u64)>,
     /// Omits the first key of a range from the keys and from the count.
     pub(crate) hides_key: bool,
+    /// Changes the first byte of each value that it reads.
+    pub(crate) changes_values: bool,
     pub(crate) requires_token: bool,
     /// With `requires_token`: a token expires after this many uses.
     pub(crate) token_uses: Option<u64>,
