@@ -15,7 +15,7 @@ use crate::calls::{BACKOFF, CallResult, CallSource, Handled, NextCall, call_each
 use crate::client::{Client, Method, Servers, Target, call_unary, log_in};
 use crate::error::{Error, Result};
 use crate::load::job::values::Values;
-use crate::load::response;
+use crate::load::wire;
 use crate::measure::{Latencies, Stop, Table, median, parse_duration, print_line, units};
 
 const PREFIX: &str = "graven-bench/cold/";
@@ -196,7 +196,7 @@ impl CallSource for ColdCalls<'_> {
             None => self.resume_at = done.at + BACKOFF,
             Some(_) if self.load == Load::Put => self.keys += 1,
             Some(message) => {
-                let range = response::range(message).ok().filter(|range| key(number) == range.first.key);
+                let range = wire::range(message).ok().filter(|range| key(number) == range.first.key);
                 self.keys +=
                     range.ok_or_else(|| Error::Wrong(format!("a read did not return key {number}")))?.kvs;
             }

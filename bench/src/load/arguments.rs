@@ -6,11 +6,10 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, FromArgMatches};
 use server_base::prefix;
 
-use super::distribution::Distribution;
 use super::embedded::EngineArguments;
 use super::job::ReadOptions;
 use super::job::values::ValueSizes;
-use super::keys::KeyFormat;
+use super::keys::{Distribution, KeyFormat};
 use super::plan::{Kind, usage};
 use super::schedule::{Part, parse_time};
 use crate::client::Servers;

@@ -14,12 +14,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use clap::Args;
 
-use super::encode;
+use super::driver::{Log, OpResult, Problem, Reply, STREAM_TAG, Scenario, Step, Turn};
 use super::job::Source;
 use super::plan::Plan;
-use super::response::{self, Field, Fields, Violation, check_read, check_write};
-use super::scenario::{Log, OpResult, Problem, Reply, STREAM_TAG, Scenario, Step, Turn};
 use super::stats::Stats;
+use super::wire::{self, Field, Fields, Violation, check_read, check_write, encode};
 use crate::client::{Client, Event, Events, Failure, Method, Outcome, StreamId};
 
 /// Lease grants, keep-alives and revokes.
@@ -177,7 +176,7 @@ impl Leases {
                 *lease = None;
                 revision(response)
             }
-            _ => check_write(response::revision(response)?, max_revision),
+            _ => check_write(wire::revision(response)?, max_revision),
         }
     }
 
@@ -351,7 +350,7 @@ fn granted(response: &[u8]) -> Result<LeaseResponse, Violation> {
 }
 
 fn revision(response: &[u8]) -> Result<i64, Violation> {
-    check_read(response::revision(response)?, 0)
+    check_read(wire::revision(response)?, 0)
 }
 
 /// Differs between runs, to avoid the leases of a killed or concurrent run.

@@ -4,8 +4,8 @@ use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use clap::Args;
 use prost::Message;
 
-use super::response::MALFORMED;
-use super::scenario::{Log, OpResult, Reply, Scenario, Step, Turn};
+use super::driver::{Log, OpResult, Reply, Scenario, Step, Turn};
+use super::wire::MALFORMED;
 use crate::client::{Client, Credentials, Failure, Method};
 
 /// Logins as `--user`.

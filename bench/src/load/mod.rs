@@ -10,17 +10,15 @@
 //! [`plan`], or by [`ycsb`] from properties, and all loads take their keys and values from one. [`embedded`] runs a job on
 //! the engine.
 //!
-//! On a cluster, a [`scenario`] runs operations: those of a job, or others that span several calls ([`stm`], [`lease`])
+//! On a cluster, a [`Scenario`](driver::Scenario) runs operations: those of a job, or others that span several calls ([`stm`], [`lease`])
 //! or expect events on streams ([`watching`], [`kubernetes`]). The [`driver`] runs a scenario on one thread and records
 //! its [`Stats`](stats::Stats). [`run`] merges the threads' results into a [`document`], from which the table and the
 //! HTML page are rendered.
 
 mod arguments;
-mod distribution;
 mod document;
 mod driver;
 pub(crate) mod embedded;
-mod encode;
 pub(crate) mod job;
 mod join;
 mod keys;
@@ -30,19 +28,17 @@ mod limit;
 mod login;
 mod manifests;
 mod other_keys;
-mod page;
 mod plan;
 mod replay;
-pub(crate) mod response;
 mod run;
-mod scenario;
 mod schedule;
 mod search;
+mod show;
 mod snapshot;
 mod stats;
 mod stm;
-mod table;
 mod watching;
+pub(crate) mod wire;
 mod ycsb;
 
 use std::time::{Duration, SystemTime};
@@ -51,12 +47,11 @@ pub(crate) use arguments::{
     Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
     range_options, rate,
 };
-pub(crate) use distribution::{Distribution, Lengths};
 pub(crate) use document::{Count, Document, Ending, KIND, Results, Server};
 pub(crate) use job::ReadOptions;
 pub(crate) use job::values::ValueSizes;
 pub(crate) use join::join;
-pub(crate) use keys::{KeyFormat, Keys};
+pub(crate) use keys::{Distribution, KeyFormat, Keys, Lengths};
 pub(crate) use kubernetes::Cluster;
 pub use kubernetes::control_plane_writes;
 pub(crate) use lease::LeaseLoad;
@@ -81,11 +76,11 @@ use crate::measure::report::Page;
 
 impl crate::document::Document for Document {
     fn print(&self) {
-        table::print(self);
+        show::print(self);
     }
 
     fn page(&self) -> Page {
-        page::page(self)
+        show::page(self)
     }
 
     fn timelines(&self) -> Option<(SystemTime, Vec<(&str, &Timeline)>)> {

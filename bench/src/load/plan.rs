@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use super::arguments::{Files, LoadArguments};
-use super::distribution::{Distribution, Lengths};
 use super::embedded::{self, EngineArguments};
 use super::job::calls::MAX_BATCH;
 use super::job::values::{ValueSizes, Values};
 use super::job::{Job, ReadOptions, Source};
-use super::keys::{KeyFormat, Keys};
+use super::keys::{Distribution, KeyFormat, Keys, Lengths};
 use super::kubernetes::Cluster;
 use super::lease::LeaseLoad;
 use super::replay::ReplayLoad;

@@ -16,11 +16,11 @@ use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
 
 use super::arguments::LoadArguments;
+use super::driver::{Log, OpResult, Reply, Scenario, Step, Turn};
+use super::other_keys;
 use super::plan::{Kind, Plan, usage};
-use super::response::{self, check_write};
-use super::scenario::{Log, OpResult, Reply, Scenario, Step, Turn};
 use super::schedule::End;
-use super::{encode, other_keys};
+use super::wire::{self, check_write, encode};
 use crate::client::{Client, Method};
 use crate::error::Result;
 use crate::measure::{Stop, units};
@@ -231,7 +231,7 @@ impl Replay {
         let (_, change) = locate(&self.load, call.position);
         // A deletion of a key that does not exist makes no revision.
         let revision =
-            check_write(response::revision(response)?, call.max_revision - i64::from(change.is_delete))?;
+            check_write(wire::revision(response)?, call.max_revision - i64::from(change.is_delete))?;
         self.max_revision = self.max_revision.max(revision);
         let bytes = call.key_bytes + self.load.recording.value(change).len() as u64;
         let previous = change.previous_bytes.map_or(0, |bytes| call.key_bytes + u64::from(bytes));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::arguments::Files;
 use super::document::{Document, Ending, ProcessResults};
-use super::driver::{Driver, ThreadResult, ThreadShare};
+use super::driver::{Driver, Scenario, ThreadResult, ThreadShare};
 use super::embedded::{Session, open_graven};
 use super::job::calls::{self, FILL_CLIENTS, JobCalls};
 use super::kubernetes::{ControlPlane, Listing};
@@ -16,7 +16,6 @@ use super::login::Logins;
 use super::other_keys;
 use super::plan::{Kind, Plan};
 use super::replay::Replay;
-use super::scenario::Scenario;
 use super::schedule::{End, Part, time_until};
 use super::search::find_rate;
 use super::snapshot::{self, BackgroundPuts, Streams};

@@ -19,11 +19,12 @@ use sha2::{Digest, Sha256};
 
 use super::arguments::rate;
 use super::document::Streamed;
-use super::driver::{Ending, IDLE_TIMEOUT, ThreadResult, ThreadShare, Transport};
+use super::driver::{
+    Ending, IDLE_TIMEOUT, Log, OpResult, Reply, Scenario, Step, ThreadResult, ThreadShare, Transport, Turn,
+};
 use super::job::calls::JobCalls;
-use super::response::{Field, Fields, Violation};
-use super::scenario::{Log, OpResult, Reply, Scenario, Step, Turn};
 use super::schedule::End;
+use super::wire::{Field, Fields, Violation};
 use crate::calls::wait;
 use crate::client::{Client, Event, Events, Failure, Method, Outcome, StreamId, Target};
 use crate::error::{Error, Result};

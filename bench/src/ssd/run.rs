@@ -7,12 +7,11 @@ use crate::measure::{DirectIo, Error, Progress, Result, SpaceNeed, Storage, chec
 use crate::runner::counters::{Counters, memory_bytes};
 use crate::runner::limit::{Ceilings, SLOWER_SHARE};
 use crate::runner::{self, OWNER, Runner};
-use crate::ssd::plan::{Plan, Resources};
 use crate::ssd::report::{DeviceLoad, Ending, Load, MIN_RELIABLE_SECONDS, Report, Settings};
 use crate::ssd::session::Session;
 use crate::ssd::stores::{Readers, Stores};
 use crate::ssd::test_files::TestFiles;
-use crate::ssd::{Arguments, ceilings};
+use crate::ssd::{Arguments, Plan, Resources, ceilings};
 
 /// The share of the run's time at which the last size ends. The sizes get at least the second share together, even if
 /// earlier stages have taken too long.

@@ -7,7 +7,7 @@ use crate::runner::counters::{Counters, ratio};
 use crate::runner::limit::{Ceilings, Evidence, Finding, Limit, Traffic, Work};
 use crate::runner::series::{Fall, Trend};
 use crate::runner::{Measured, Runner, Schedule};
-use crate::ssd::plan::Plan;
+use crate::ssd::Plan;
 use crate::ssd::report::{Load, Row};
 
 /// A ceiling holds for a row that exceeds it by no more than this.

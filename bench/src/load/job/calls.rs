@@ -6,11 +6,10 @@ use super::{Action, Found, Job, Operation, ReadOptions, Scan, Source};
 use crate::calls::{CallResult, Handled, call_each};
 use crate::client::{Client, Method};
 use crate::error::{Error, Result};
-use crate::load::encode;
-use crate::load::response::{
-    self, DIFFERENT_KEY, Kv, MISSING_RESPONSES, NOT_SUCCEEDED, Violation, check_read, check_write,
+use crate::load::driver::{Log, OpResult, Reply, Scenario, Step, Turn};
+use crate::load::wire::{
+    self, DIFFERENT_KEY, Kv, MISSING_RESPONSES, NOT_SUCCEEDED, Violation, check_read, check_write, encode,
 };
-use crate::load::scenario::{Log, OpResult, Reply, Scenario, Step, Turn};
 use crate::measure::Stop;
 
 /// etcd's default for `--max-txn-ops`.
@@ -91,7 +90,7 @@ impl JobCalls {
         let (kind, is_read, mut found) = (operation.action as usize, operation.reads > 0, 0);
         let revision = if is_txn(job, operation) {
             let mut reads = 0;
-            let txn = response::txn(response, |index, read| {
+            let txn = wire::txn(response, |index, read| {
                 if !is_read || index >= operation.keys.len() {
                     return Err(MISSING_RESPONSES);
                 }
@@ -112,7 +111,7 @@ impl JobCalls {
             found = range.count;
             range.revision
         } else {
-            response::revision(response)?
+            wire::revision(response)?
         };
         if !is_read {
             job.acknowledge(operation, check_write(revision, *max_revision)?);
@@ -147,10 +146,10 @@ fn check_range<'r>(
     operation: &Operation,
     index: usize,
     response: &'r [u8],
-) -> Result<response::Range<'r>, Violation> {
+) -> Result<wire::Range<'r>, Violation> {
     let found = |kv: Kv<'r>| Found { key: kv.key, value: kv.value, revision: Some(kv.mod_revision) };
     let (bounds, mut scan) = (job.bounds(operation), Scan::default());
-    let range = response::range_with(response, |kv| match operation.action {
+    let range = wire::range_with(response, |kv| match operation.action {
         Action::Scan => scan.add(job, operation, found(kv)),
         _ if bounds.is_some() => job.verify_value(found(kv)),
         _ => Ok(()),
@@ -186,7 +185,7 @@ impl ReadOptions {
         &self,
         (key, end): (&[u8], &[u8]),
         limit: u64,
-        range: &response::Range<'_>,
+        range: &wire::Range<'_>,
     ) -> Result<(), Violation> {
         let kvs = range.kvs.cast_signed();
         if !range.is_sorted && !self.newest_first || kvs > 0 && range.first.key < key {
@@ -259,7 +258,7 @@ impl Fill<'_> {
     fn done(&mut self, done: &CallResult<'_>) -> Result<Handled> {
         match done.response {
             Ok(response) => {
-                let revision = response::revision(response).unwrap_or(0);
+                let revision = wire::revision(response).unwrap_or(0);
                 self.job.records.add_own(revision);
                 (self.accepted_at, self.first_revision) = (done.at, self.first_revision.min(revision));
                 Ok(Handled::Done)

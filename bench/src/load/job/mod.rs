@@ -16,10 +16,9 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use values::Values;
 
-use super::distribution::Lengths;
-use super::keys::Keys;
+use super::keys::{Keys, Lengths};
 use super::manifests::{Manifests, RUNNING};
-use super::response::Violation;
+use super::wire::Violation;
 
 /// The keys with a lower number are also checked for stale values.
 pub(crate) const TRACKED_KEYS: u64 = 1 << 16;

@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{Found, Job, Operation, Scan, Source};
 use crate::error::{Error, Result};
-use crate::load::response::Violation;
+use crate::load::wire::Violation;
 use crate::measure::printable;
 use crate::runner::{Call, Caller};
 
@@ -172,8 +172,8 @@ mod tests {
     use rand::SeedableRng;
 
     use super::*;
-    use crate::load::distribution::{Distribution, Lengths};
     use crate::load::job::Action;
+    use crate::load::keys::{Distribution, Lengths};
     use crate::load::keys::{KeyFormat, Keys};
 
     const KEY: &str = "key-000000000001";

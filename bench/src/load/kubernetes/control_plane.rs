@@ -7,20 +7,18 @@ use api::etcdserverpb::WatchCreateRequest;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::compaction::{Compactor, Ended};
-use super::events::Leases;
 use super::list::{List, PageResult, WRONG_COUNT};
 use super::objects::{MISSING_EVENT, Objects, WatchEvent};
-use super::resource::{self, Resource, end_of};
-use super::{Cluster, UPDATES, kind, prepare};
+use super::resource::{self, Compactor, Ended, Leases, Resource, end_of};
+use super::{Cluster, UPDATES, check_empty, clean, create_objects, kind};
 use crate::client::{self, Client, Method, Target};
 use crate::error::Result;
+use crate::load::driver::{self, Log, OpResult, Reply, Scenario, Turn};
 use crate::load::manifests::{Manifests, REPLICAS};
 use crate::load::plan::Plan;
-use crate::load::response::{self, MALFORMED, Violation, check_read, check_write};
-use crate::load::scenario::{self, Log, OpResult, Reply, Scenario, Turn};
 use crate::load::stats::Stats;
 use crate::load::watching::{Response, create};
+use crate::load::wire::{self, MALFORMED, Violation, check_read, check_write};
 use crate::measure::Stop;
 
 const CONFLICT: Violation = "wrong response: a transaction found an unexpected mod_revision of its object";
@@ -257,7 +255,7 @@ impl ControlPlane {
         match &mut self.operations[client].step {
             Step::Write { resource, number, is_known } => {
                 let (resource, number, is_known) = (*resource, *number, *is_known);
-                let (txn, found) = response::txn_of_one(response)?;
+                let (txn, found) = wire::txn_of_one(response)?;
                 if txn.succeeded {
                     let revision = check_write(txn.revision, max_revision)?;
                     self.max_revision = self.max_revision.max(revision);
@@ -294,7 +292,7 @@ impl ControlPlane {
                 }
             }
             Step::Count(resource) => {
-                let range = response::range(response)?;
+                let range = wire::range(response)?;
                 check_read(range.revision, max_revision)?;
                 if range.kvs > 0 {
                     return Err(COUNT_HAS_KEYS);
@@ -364,9 +362,9 @@ impl Scenario for ControlPlane {
     }
 
     fn prepare(&mut self, grpc: &mut Client, stop: &Stop, _: &mut Stats) -> Result<()> {
-        prepare::check_empty(grpc, &self.cluster.prefix)?;
+        check_empty(grpc, &self.cluster.prefix)?;
         self.is_ours = true;
-        let revisions = prepare::create(grpc, &self.cluster, &self.manifests, stop)?;
+        let revisions = create_objects(grpc, &self.cluster, &self.manifests, stop)?;
         let highest = revisions.iter().flatten().copied().max().unwrap_or(0);
         for (resource, revisions) in Resource::ALL.into_iter().zip(revisions) {
             self.objects[resource as usize] = Objects::new(&revisions, resource == Resource::Event);
@@ -405,13 +403,13 @@ impl Scenario for ControlPlane {
         let result = match next {
             Ok(NextStep::Call(method, message)) => {
                 self.call(grpc, client, method, &message);
-                return Ok(scenario::Step::Pending);
+                return Ok(driver::Step::Pending);
             }
             Ok(NextStep::Begin) => {
                 self.launch(grpc, client);
-                Ok(scenario::Step::Pending)
+                Ok(driver::Step::Pending)
             }
-            Ok(NextStep::End) => Ok(scenario::Step::Success(self.operations[client].kind)),
+            Ok(NextStep::End) => Ok(driver::Step::Success(self.operations[client].kind)),
             Err(problem) => {
                 self.failed(client);
                 Err(problem)
@@ -457,7 +455,7 @@ impl Scenario for ControlPlane {
             }
         }
         if self.is_ours {
-            prepare::clean(&self.target, &self.cluster.prefix, self.leases.all(), self.compactor.key());
+            clean(&self.target, &self.cluster.prefix, self.leases.all(), self.compactor.key());
         }
     }
 }

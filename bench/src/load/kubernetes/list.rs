@@ -5,9 +5,9 @@ use bytes::Bytes;
 
 use super::resource::{self, end_of};
 use crate::client::{Client, Method};
+use crate::load::driver::{Log, OpResult, Reply, Scenario, Step, Turn};
 use crate::load::plan::Plan;
-use crate::load::response::{self, Violation, check_read};
-use crate::load::scenario::{Log, OpResult, Reply, Scenario, Step, Turn};
+use crate::load::wire::{self, Violation, check_read};
 
 const INCONSISTENT_PAGE: Violation =
     "wrong response: the keys, count and `more` of a list page contradict each other";
@@ -48,7 +48,7 @@ impl List {
 
     /// Checks a page. `max_revision` is the highest revision that was received before its request was sent.
     pub(super) fn page(&mut self, response: &[u8], max_revision: i64) -> Result<PageResult, Violation> {
-        let page = response::range(response)?;
+        let page = wire::range(response)?;
         check_read(page.revision, max_revision)?;
         if self.revision == 0 {
             (self.revision, self.left, self.count) = (page.revision, page.count, page.count);
@@ -113,7 +113,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::load::response::{MALFORMED, NO_REVISION, STALE_REVISION};
+    use crate::load::wire::{MALFORMED, NO_REVISION, STALE_REVISION};
 
     fn page(revision: i64, keys: &[&'static str], count: i64, more: bool) -> Vec<u8> {
         let kvs = keys.iter().map(|key| KeyValue { key: (*key).into(), ..KeyValue::default() }).collect();

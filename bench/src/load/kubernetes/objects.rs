@@ -7,8 +7,8 @@ use rand::RngExt;
 use rand::seq::IteratorRandom;
 use rand_chacha::ChaCha8Rng;
 
-use super::super::manifests::RUNNING;
-use super::super::response::Violation;
+use crate::load::manifests::RUNNING;
+use crate::load::wire::Violation;
 
 pub(super) const OUT_OF_ORDER: Violation = "wrong response: a watch delivered an event twice or out of order";
 pub(super) const UNEXPECTED_EVENT: Violation =

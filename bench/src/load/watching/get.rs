@@ -7,18 +7,18 @@ use api::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchRequest};
 use bytes::Bytes;
 use prost::Message;
 
-use super::create::create_request;
-use super::tracker::{MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
+use super::create_request;
+use super::watch::{MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
 use super::{Event, Response, WatchOptions, create, run_number};
 use crate::calls::{Handled, call_each};
 use crate::client::{self, Client, Method, StreamId, is_token_rejection};
 use crate::error::{Error, Result};
+use crate::load::Plan;
+use crate::load::driver::{Log, OpResult, Reply, STREAM_TAG, Scenario, Turn};
 use crate::load::job::Source;
 use crate::load::job::calls::JobCalls;
-use crate::load::response::{self, Violation};
-use crate::load::scenario::{Log, OpResult, Reply, STREAM_TAG, Scenario, Turn};
 use crate::load::stats::Stats;
-use crate::load::{Plan, encode};
+use crate::load::wire::{self, Violation, encode};
 use crate::measure::Stop;
 
 /// The prefix of the watched keys, which the reads never use.
@@ -98,7 +98,7 @@ impl WatchGet {
         let rejected = |why: String| Error::Usage(format!("--history: cannot write the events: {why}"));
         call_each(grpc, HISTORY_CLIENTS, stop, Method::Put, puts, |key, done| {
             let response = done.response.map_err(|failure| rejected(failure.to_string()))?;
-            let revision = response::revision(response).ok().filter(|revision| *revision > 0);
+            let revision = wire::revision(response).ok().filter(|revision| *revision > 0);
             revisions[*key].push(revision.ok_or_else(|| rejected("a response has no revision".to_owned()))?);
             Ok(Handled::Done)
         })?;

@@ -1,7 +1,7 @@
 //! The watch loads: `watch`, `watch-latency` and `watch-get`.
 //!
 //! A watch must deliver every event of its key exactly once, in ascending order of `mod_revision`. Speed means nothing
-//! otherwise. So each value starts with a stamp that identifies its run and put, and a [`tracker`] knows which puts
+//! otherwise. So each value starts with a stamp that identifies its run and put, and a tracker knows which puts
 //! each watch still has to receive. An event may arrive before the response to its put.
 //!
 //! ```text
@@ -12,24 +12,27 @@
 //!
 //! Each thread has its own keys, watches and puts, so the threads share no state.
 
-mod create;
 mod get;
-mod tracker;
 mod watch;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use api::etcdserverpb::watch_request::RequestUnion;
+use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use clap::{Arg, Args};
+use prost::Message;
 
+use super::driver::{Log, STREAM_TAG};
 use super::job::ReadOptions;
 use super::plan::Plan;
-use super::response::{Field, Fields, Kv, Violation, header_revision};
-use super::scenario::Log;
-use crate::client::{self, Outcome};
+use super::wire::{Field, Fields, Kv, Violation, header_revision};
+use crate::calls::wait;
+use crate::client::{self, Client, Events, Method, Outcome, StreamId};
 use crate::error::{Error, Result};
+use crate::measure::Stop;
 use crate::measure::units::counted_plain;
+use crate::runner::POLL_INTERVAL;
 
-pub(super) use create::create;
 pub(super) use get::WatchGet;
 pub(super) use watch::{Watch, WatchMode};
 
@@ -247,11 +250,101 @@ impl<'b> Event<'b> {
     }
 }
 
+// Opens watch streams and creates watches on them.
+
+/// The server counts as failed if it creates no watch for this long.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Opens `streams` streams and creates the watches, both round-robin. As in etcd's client, each stream creates one
+/// watch at a time.
+///
+/// Watch `n` gets `watch_id` `n + 1`, so the id identifies the watch across all streams. `on_created` gets the time of a
+/// watch's request relative to the first, and its latency.
+///
+/// # Errors
+/// [`Error::Usage`] with the server's message if it rejects a watch, or Ctrl-C.
+pub(crate) fn create(
+    client: &mut Client,
+    streams: usize,
+    watches: Vec<WatchCreateRequest>,
+    stop: &Stop,
+    mut on_created: impl FnMut(Duration, Duration),
+) -> Result<Vec<StreamId>> {
+    let numbered = watches.into_iter().zip(1..);
+    let requests: Vec<Vec<u8>> =
+        numbered.map(|(request, watch_id)| create_request(request, watch_id)).collect();
+    let connections = client.connections();
+    let (began, mut opened, mut created) = (Instant::now(), Vec::new(), 0);
+    // The watch that each stream is creating now, and when its request was sent.
+    let mut current: Vec<(usize, Instant)> = Vec::with_capacity(streams);
+    for number in 0..streams {
+        let stream = client.open(number % connections, Method::Watch, STREAM_TAG | number as u64);
+        opened.push(stream);
+        current.push((number, Instant::now()));
+        if let Some(request) = requests.get(number) {
+            client.send(stream, request);
+        }
+    }
+    let mut events = Events::new();
+    let mut last_response_at = Instant::now();
+    while created < requests.len() {
+        stop.check()?;
+        wait(client, Instant::now() + POLL_INTERVAL, &mut events)?;
+        for event in events.iter() {
+            last_response_at = event.at;
+            let rejected = |why: String| Error::Usage(format!("cannot watch: {why}"));
+            let message = match event.outcome {
+                Outcome::Message(message) => message,
+                Outcome::Failed(failure) => return Err(rejected(failure.to_string())),
+                Outcome::Ended | Outcome::Response(_) => {
+                    return Err(rejected("the server ended the stream".to_owned()));
+                }
+            };
+            let response =
+                Response::read(message).map_err(|_| rejected("its response is malformed".to_owned()))?;
+            if response.canceled {
+                return Err(rejected(response.why()));
+            }
+            if !response.created {
+                // An event for a watch that already exists.
+                continue;
+            }
+            let number = (event.tag & !STREAM_TAG) as usize;
+            let (watch, sent) = &mut current[number];
+            if response.watch_id != *watch as i64 + 1 {
+                return Err(rejected(format!(
+                    "watch {} was created with ID {}",
+                    *watch + 1,
+                    response.watch_id
+                )));
+            }
+            on_created(*sent - began, event.at - *sent);
+            created += 1;
+            *watch += streams;
+            *sent = Instant::now();
+            if let Some(request) = requests.get(*watch) {
+                client.send(opened[number], request);
+            }
+        }
+        if last_response_at.elapsed() > TIMEOUT {
+            let all = requests.len();
+            return Err(Error::Usage(format!(
+                "cannot watch: the server created {created} of {all} watches, and then no more for {TIMEOUT:?}"
+            )));
+        }
+    }
+    Ok(opened)
+}
+
+fn create_request(request: WatchCreateRequest, watch_id: i64) -> Vec<u8> {
+    let create = RequestUnion::CreateRequest(WatchCreateRequest { watch_id, ..request });
+    WatchRequest { request_union: Some(create) }.encode_to_vec()
+}
+
 #[cfg(test)]
 mod tests {
     use api::etcdserverpb::{ResponseHeader, WatchResponse};
     use api::mvccpb;
-    use prost::Message;
 
     use super::*;
 

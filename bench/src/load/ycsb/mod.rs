@@ -1,22 +1,22 @@
 //! `ycsb`: turns the properties of YCSB's `CoreWorkload` into a plan. A record is one value, which has all its fields.
 
-mod properties;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
+use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
-use properties::Properties;
 
 use super::arguments::{Load, LoadArguments};
-use super::distribution::{Distribution, Lengths, Skew};
 use super::embedded::Session;
 use super::job::store::Store;
 use super::job::values::{MAX_VALUE_BYTES, ValueSizes};
 use super::job::{Action, Job};
-use super::keys::{Choice, KeyFormat, Keys, YCSB_PREFIX};
+use super::keys::{Choice, Distribution, KeyFormat, Keys, Lengths, Skew, YCSB_PREFIX};
 use super::plan::{Kind, Plan};
 use super::schedule::End;
 use crate::error::{Error, Result};
@@ -77,7 +77,7 @@ pub fn ycsb_rates(
     let measure = |(plan, workload): (&mut Plan, &&str)| {
         plan.job.iter_mut().for_each(|job| job.records = records.clone());
         let document = session.measure(workload, plan)?;
-        super::table::others(&document.results).into_iter().for_each(note);
+        super::show::others(&document.results).into_iter().for_each(note);
         document
             .error_text()
             .map_or(Ok(Steady::of(&document.results.rates())), |text| Err(Error::Wrong(text)))
@@ -294,4 +294,53 @@ fn reject_unknown(properties: &Properties) -> Result<()> {
         note(format_args!("{} has no effect: --engine or --endpoints names the target", shown(name)));
     }
     Ok(())
+}
+
+/// The properties of Java's property files that have not been taken yet. A later value replaces an earlier one.
+#[derive(Debug, Default)]
+struct Properties(BTreeMap<String, String>);
+
+impl Properties {
+    fn add(&mut self, text: &str) {
+        let mut lines = text.split_terminator(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty());
+        while let Some(first) = lines.find(|line| !line.starts_with(['#', '!'])) {
+            let mut line = first.to_owned();
+            // A backslash at the end continues the line, unless it is escaped itself.
+            while line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1 {
+                line.pop();
+                line.extend(lines.next());
+            }
+            let (name, rest) = line.split_at(line.find(['=', ':', ' ', '\t']).unwrap_or(line.len()));
+            let value = rest.trim_start().strip_prefix(['=', ':']).unwrap_or(rest);
+            self.0.insert(name.to_owned(), value.trim().to_owned());
+        }
+    }
+
+    /// `expected` completes "give ...".
+    fn take<T>(
+        &mut self,
+        name: &str,
+        expected: &str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Result<Option<T>> {
+        let invalid = |text: &str| {
+            Error::Usage(printable(&format!("the property {name}={text} cannot be used: give {expected}")))
+        };
+        self.0.remove(name).map(|text| parse(&text).ok_or_else(|| invalid(&text))).transpose()
+    }
+
+    fn number<T>(&mut self, name: &str, range: RangeInclusive<T>) -> Result<Option<T>>
+    where
+        T: FromStr + PartialOrd + std::fmt::Display,
+    {
+        let expected = format!("a number from {} to {}", range.start(), range.end());
+        self.take(name, &expected, |text| text.parse().ok().filter(|number| range.contains(number)))
+    }
+
+    /// The first choice is the default.
+    fn choice<T: Copy>(&mut self, name: &str, choices: &[(&str, T)]) -> Result<T> {
+        let names = Vec::from_iter(choices.iter().map(|choice| choice.0)).join(" or ");
+        let find = |text: &str| choices.iter().find(|choice| choice.0.eq_ignore_ascii_case(text));
+        Ok(self.take(name, &names, find)?.unwrap_or(&choices[0]).1)
+    }
 }

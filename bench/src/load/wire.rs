@@ -1,4 +1,4 @@
-//! Decodes the response fields that the loads check, without copying. The field numbers are those of `rpc.proto`.
+//! The messages of `rpc.proto`, field by field: decodes without copying what the loads check, and encodes their requests.
 
 /// Why a response is wrong. Violations are counted by this text.
 pub(crate) type Violation = &'static str;
@@ -203,10 +203,56 @@ impl<'b> Kv<'b> {
     }
 }
 
+/// This is cheaper than building prost messages.
+pub(super) mod encode {
+    use prost::encoding::{encode_varint, encoded_len_varint};
+
+    /// The branches of a `TxnRequest`, and the kinds of `RequestOp`.
+    pub(crate) const SUCCESS: u8 = 2;
+    pub(crate) const FAILURE: u8 = 3;
+    pub(crate) const RANGE: u8 = 1;
+    pub(crate) const PUT: u8 = 2;
+
+    pub(crate) fn bytes(field: u8, value: &[u8], out: &mut Vec<u8>) {
+        out.push(field << 3 | 2);
+        encode_varint(value.len() as u64, out);
+        out.extend_from_slice(value);
+    }
+
+    /// Appends a varint field, unless its value is 0.
+    pub(crate) fn number(field: u8, value: u64, out: &mut Vec<u8>) {
+        if value != 0 {
+            choice(field, value, out);
+        }
+    }
+
+    /// Appends a varint field of a `oneof`, which must be written even if it is 0.
+    pub(crate) fn choice(field: u8, value: u64, out: &mut Vec<u8>) {
+        out.push(field << 3);
+        encode_varint(value, out);
+    }
+
+    pub(crate) fn put(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
+        bytes(1, key, out);
+        if !value.is_empty() {
+            bytes(2, value, out);
+        }
+    }
+
+    /// Appends a request of this `kind` to a branch of a transaction.
+    pub(crate) fn operation(branch: u8, kind: u8, request: &[u8], out: &mut Vec<u8>) {
+        out.push(branch << 3 | 2);
+        encode_varint((1 + encoded_len_varint(request.len() as u64) + request.len()) as u64, out);
+        bytes(kind, request, out);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use api::etcdserverpb::response_op::Response;
-    use api::etcdserverpb::{PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse};
+    use api::etcdserverpb::{
+        PutRequest, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
+    };
     use api::mvccpb::KeyValue;
     use prost::Message;
 
@@ -259,5 +305,16 @@ mod tests {
         assert_eq!(revision(&put[..5]), Err(MALFORMED));
         assert_eq!(revision(&[0xff; 20]), Err(MALFORMED));
         assert_eq!(revision(&[]), Ok(0));
+    }
+
+    #[test]
+    fn encodes_puts_like_prost() {
+        for value in [&b""[..], b"v", &[7; 300]] {
+            let mut out = Vec::new();
+            encode::put(b"key", value, &mut out);
+            let request =
+                PutRequest { key: "key".into(), value: value.to_vec().into(), ..PutRequest::default() };
+            assert_eq!(out, request.encode_to_vec());
+        }
     }
 }
