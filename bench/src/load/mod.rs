@@ -10,10 +10,10 @@
 //! [`plan`], or by [`ycsb`] from properties, and all loads take their keys and values from one. [`embedded`] runs a job on
 //! the engine.
 //!
-//! On a cluster, a [`Scenario`](driver::Scenario) runs operations: those of a job, or others that span several calls ([`stm`], [`lease`])
-//! or expect events on streams ([`watching`], [`kubernetes`]). The [`driver`] runs a scenario on one thread and records
-//! its [`Stats`](stats::Stats). [`run`] merges the threads' results into a [`document`], from which the table and the
-//! HTML page are rendered.
+//! On a cluster, a [`Scenario`](driver::Scenario) runs operations: those of a job, or others that span several calls
+//! ([`stm`], [`lease`]) or expect events on streams ([`watching`], [`kubernetes`]). The [`driver`] runs a scenario on one
+//! thread and records its [`Stats`](stats::Stats). [`run`] merges the threads' results into a [`document`], from which the
+//! table and the HTML page are rendered.
 
 mod arguments;
 mod document;

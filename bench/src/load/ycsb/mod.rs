@@ -62,7 +62,8 @@ fn parse<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<Plan> {
 }
 
 /// Runs the workloads one after another on one store, as YCSB's manual does, and returns their rates over the last
-/// three quarters. `flags` are those of `graven-bench ycsb`, with `--engine`. `open` is called for the preload, and again after it.
+/// three quarters. `flags` are those of `graven-bench ycsb`, with `--engine`. `open` is called for the preload, and
+/// again after it.
 pub fn ycsb_rates(
     workloads: &[&str],
     flags: &[&str],
