@@ -1,26 +1,19 @@
 //! `watch` and `watch-latency`: puts, and watches that must receive their events.
 
-use std::sync::Arc;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
 
 use api::etcdserverpb::WatchCreateRequest;
 use bytes::Bytes;
-use rand_chacha::ChaCha8Rng;
 
-use super::super::keys::Keys;
-use super::super::plan::Plan;
-use super::super::response;
-use super::super::schedule::Clock;
-use super::super::stats::Stats;
-use super::super::values::Values;
-use super::super::workload::{MALFORMED, RequestSource, Violation, check_write, encode};
-use super::tracker::{EventTracker, MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
-use super::{
-    Created, Event, WatchMessage, WatchOptions, create, parse_event, read_stamp, run_number, write_stamp,
-};
-use crate::client::{self, Client, Method, Outcome};
+use super::{Event, Response, WatchOptions, create, read_stamp, run_number, write_stamp};
+use crate::client::{self, Client, Method};
 use crate::error::Result;
-use crate::load::scenario::{FinishedOp, OpResult, STREAM_TAG, Scenario, StreamSamples, Streams};
+use crate::load::driver::{Log, OpResult, Problem, Reply, Scenario, Step, Turn};
+use crate::load::job::Source;
+use crate::load::stats::Stats;
+use crate::load::wire::{self, Violation, check_write, encode};
+use crate::load::{Keys, Plan};
 use crate::measure::Stop;
 
 const NO_PREV_KV: Violation = "wrong response: an event has no prev_kv";
@@ -34,242 +27,427 @@ pub(crate) enum WatchMode {
     Latency,
 }
 
-impl WatchMode {
-    fn kinds(self) -> &'static [&'static str] {
-        match self {
-            WatchMode::Throughput => &["put", "event", "watch"],
-            WatchMode::Latency => &["put", "event", "event after answer", "watch"],
-        }
-    }
-
-    /// All kinds except the events themselves.
-    fn secondary(self) -> &'static [usize] {
-        match self {
-            WatchMode::Throughput => &[PUT, 2],
-            WatchMode::Latency => &[PUT, AFTER_RESPONSE, 3],
-        }
-    }
-
-    fn creation(self) -> usize {
-        self.kinds().len() - 1
-    }
-}
-
 const PUT: usize = 0;
 const EVENT: usize = 1;
 const AFTER_RESPONSE: usize = 2;
 
 pub(crate) struct Watch {
     mode: WatchMode,
+    /// This thread's share.
     watching: WatchOptions,
     names: Vec<Bytes>,
-    random: ChaCha8Rng,
-    values: Values,
-    keys: Keys,
+    source: Source,
     run: u64,
     tracker: EventTracker,
-    created: Created,
-    samples: StreamSamples,
-    /// The current put of each client.
-    puts: Vec<Put>,
-    due: Instant,
+    /// The number of each client's put, and the highest revision that was received before it was sent.
+    puts: Vec<(u64, i64)>,
     /// The highest revision received so far.
     max_revision: i64,
-    lost: Option<String>,
     message: Vec<u8>,
     value: Vec<u8>,
 }
 
-#[derive(Clone, Copy, Default)]
-struct Put {
-    number: u64,
-    max_revision: i64,
-}
-
 impl Watch {
     pub(crate) fn new(plan: &Plan, thread: usize, watching: &WatchOptions, mode: WatchMode) -> Watch {
-        let share = |all: u32| plan.share(thread, all as usize);
-        let keys = share(watching.watched_keys);
-        let RequestSource { random, values, .. } = RequestSource::new(plan, thread, &Arc::default());
+        let (watching, mut source) = (watching.of_thread(plan, thread), plan.source(thread));
+        let keys = watching.watched_keys as usize;
+        source.job.keys = Keys::new(plan.key_format, plan.key_size, keys as u64, plan.distribution);
         Watch {
             mode,
-            // This thread's share.
-            watching: WatchOptions {
-                streams: share(watching.streams) as u32,
-                watchers: share(watching.watchers) as u32,
-                watched_keys: keys as u32,
-                ..watching.clone()
-            },
             // Each thread uses different keys.
-            names: (0..keys).map(|key| name(plan, key * plan.threads + thread)).collect(),
-            random,
-            values,
-            keys: Keys::new(plan.key_format, plan.key_size, keys as u64, plan.distribution, &Arc::default()),
+            names: (0..keys)
+                .map(|key| source.job.keys.key((key * plan.threads + thread) as u64).into())
+                .collect(),
+            source,
             run: run_number(),
-            tracker: EventTracker::new(keys, share(watching.watchers)),
-            created: Created::default(),
-            samples: StreamSamples::new(),
-            puts: vec![Put::default(); plan.share(thread, plan.clients)],
-            due: Instant::now(),
+            tracker: EventTracker::new(keys, watching.watchers as usize),
+            watching,
+            puts: vec![(0, 0); plan.share(thread, plan.clients)],
             max_revision: 0,
-            lost: None,
             message: Vec::new(),
             value: Vec::new(),
         }
     }
 
-    fn stream(&mut self, event: &client::Event<'_>) {
-        match parse_event(event) {
-            WatchMessage::Watch(response) => {
-                let watch = usize::try_from(response.watch_id - 1).ok();
-                let watch = watch.filter(|watch| *watch < self.watching.watchers as usize);
-                let read = response.events(|times| match watch {
-                    Some(watch) => self.event(watch, times, response.revision, event.at),
-                    None => self.samples.wrong(OTHER_KEY, event.at),
-                });
-                if read.is_err() {
-                    self.samples.wrong(MALFORMED, event.at);
-                }
-            }
-            WatchMessage::Wrong(why) => self.samples.wrong(why, event.at),
-            WatchMessage::Canceled(response) => self.lost = Some(response.why()),
-            WatchMessage::End(why) => self.lost = Some(why),
-        }
-    }
-
-    fn event(&mut self, watch: usize, event: Event<'_>, header_revision: i64, at: Instant) {
-        let times = self.number(watch, event).and_then(|number| {
-            let times = self.tracker.event(watch, number, event.kv.mod_revision, header_revision)?;
-            self.check_prev_kv(event).map(|()| times)
-        });
-        match times {
-            Err(why) => self.samples.wrong(why, at),
-            Ok(times) => {
-                self.samples.success(EVENT, times.intended, times.intended, at);
-                if self.mode == WatchMode::Latency {
-                    // An event that arrives before the response has zero latency after it.
-                    let acknowledged = times.acknowledged.unwrap_or(at).min(at);
-                    self.samples.success(AFTER_RESPONSE, times.intended, acknowledged, at);
-                }
-            }
-        }
-    }
-
-    /// The number of the put that caused an event.
-    fn number(&self, watch: usize, event: Event<'_>) -> Result<u64, Violation> {
-        let Event { is_delete, kv, .. } = event;
-        if kv.key != self.names[watch % self.names.len()] {
-            return Err(OTHER_KEY);
-        }
-        match read_stamp(self.run, kv.value) {
-            Some(number) if !is_delete => Ok(number),
-            _ => Err(UNEXPECTED_EVENT),
-        }
-    }
-
-    fn check_prev_kv(&self, event: Event<'_>) -> Result<(), Violation> {
-        let Event { kv, prev_kv, .. } = event;
+    /// Checks an event of `response`, and returns the times of its put.
+    fn check(&mut self, response: &Response<'_>, event: Event<'_>) -> Result<PutTimes, Violation> {
+        let Event { is_delete, kv, prev_kv } = event;
+        let is_watched = |watch: &usize| {
+            *watch < self.watching.watchers as usize && kv.key == self.names[watch % self.names.len()]
+        };
+        let watch = usize::try_from(response.watch_id - 1).ok().filter(is_watched).ok_or(OTHER_KEY)?;
+        let number = read_stamp(self.run, kv.value).filter(|_| !is_delete).ok_or(UNEXPECTED_EVENT)?;
+        let times = self.tracker.event(watch, number, kv.mod_revision, response.revision)?;
         match prev_kv {
             None if self.watching.prev_kv && kv.version > 1 => Err(NO_PREV_KV),
             Some(prev) if prev.key != kv.key || prev.version + 1 != kv.version => Err(WRONG_PREV_KV),
-            _ => Ok(()),
+            _ => Ok(times),
         }
     }
 }
 
 impl Scenario for Watch {
     fn kinds(&self) -> &'static [&'static str] {
-        self.mode.kinds()
-    }
-
-    fn begin(&mut self, grpc: &mut Client, connection: usize, client: usize) {
-        let chosen = self.keys.number(&mut self.random) as usize;
-        let number = self.tracker.put(chosen, self.due);
-        self.value.clear();
-        self.value.extend_from_slice(self.values.next(&mut self.random));
-        write_stamp(self.run, number, &mut self.value);
-        self.message.clear();
-        encode::put(&self.names[chosen], &self.value, &mut self.message);
-        self.puts[client] = Put { number, max_revision: self.max_revision };
-        grpc.call(connection, Method::Put, &self.message, client as u64);
-    }
-
-    fn on_event(&mut self, _: &mut Client, event: &client::Event<'_>, finished: &mut Vec<FinishedOp>) {
-        if event.tag & STREAM_TAG != 0 {
-            return self.stream(event);
+        match self.mode {
+            WatchMode::Throughput => &["put", "event", "watch"],
+            WatchMode::Latency => &["put", "event", "event after answer", "watch"],
         }
-        let client = event.tag as usize;
-        let Put { number, max_revision } = self.puts[client];
-        let response = match event.outcome {
-            Outcome::Response(response) => Ok(response),
-            Outcome::Failed(failure) => Err(OpResult::Failed(failure.clone())),
-            Outcome::Message(_) | Outcome::Ended => unreachable!("a put is a single call"),
-        };
-        let revision = response.and_then(|response| {
-            let revision = response::revision(response).map_err(|_| MALFORMED);
-            revision.and_then(|revision| check_write(revision, max_revision)).map_err(OpResult::Wrong)
-        });
-        let result = match revision {
-            Ok(revision) => {
-                self.max_revision = self.max_revision.max(revision);
-                match self.tracker.acknowledged(number, revision, event.at) {
-                    Ok(()) => OpResult::Success(PUT),
-                    Err(why) => OpResult::Wrong(why),
-                }
-            }
-            Err(result) => {
-                self.tracker.failed(number);
-                result
-            }
-        };
-        finished.push(FinishedOp { client, result });
     }
 
-    fn streams(&mut self) -> Option<&mut dyn Streams> {
-        Some(self)
+    /// All kinds except the events themselves.
+    fn secondary(&self) -> &'static [usize] {
+        &[PUT, AFTER_RESPONSE, 3]
     }
-}
 
-impl Streams for Watch {
-    fn prepare(&mut self, grpc: &mut Client, stop: &Stop) -> Result<()> {
+    fn prepare(&mut self, grpc: &mut Client, stop: &Stop, stats: &mut Stats) -> Result<()> {
         let WatchOptions { streams, watchers, prev_kv, .. } = self.watching;
         let names = self.names.iter().cycle().take(watchers as usize);
         let request =
             |key: &Bytes| WatchCreateRequest { key: key.clone(), prev_kv, ..WatchCreateRequest::default() };
-        self.created = create(grpc, streams as usize, names.map(request).collect(), stop)?;
+        let on_created = |since, latency| stats.before(self.kinds().len() - 1, since, latency);
+        create(grpc, streams as usize, names.map(request).collect(), stop, on_created).map(drop)
+    }
+
+    fn begin(&mut self, grpc: &mut Client, turn: Turn) {
+        let chosen = self.source.number() as usize;
+        let number = self.tracker.put(chosen, turn.due);
+        self.source.value(&self.names[chosen], &mut self.value);
+        write_stamp(self.run, number, &mut self.value);
+        self.message.clear();
+        encode::put(&self.names[chosen], &self.value, &mut self.message);
+        self.puts[turn.client] = (number, self.max_revision);
+        grpc.call(turn.connection, Method::Put, &self.message, turn.client as u64);
+    }
+
+    fn on_reply(&mut self, _: &mut Client, reply: Reply<'_>, _: &mut Log) -> OpResult {
+        let (number, max_revision) = self.puts[reply.client];
+        let revision = || Ok::<_, Problem>(check_write(wire::revision(reply.response?)?, max_revision)?);
+        let revision = revision().inspect_err(|_| self.tracker.failed(number))?;
+        self.max_revision = self.max_revision.max(revision);
+        self.tracker.acknowledged(number, revision, reply.at)?;
+        Ok(Step::Success(PUT))
+    }
+
+    fn on_stream(&mut self, _: &mut Client, event: &client::Event<'_>, log: &mut Log) -> Result<(), String> {
+        let (Some(response), at) = (Response::of(event, log)?, event.at) else { return Ok(()) };
+        if response.canceled {
+            return Err(response.why());
+        }
+        response.check_events(at, log, |event, log| {
+            let PutTimes { intended, acknowledged } = self.check(&response, event)?;
+            log.success(EVENT, intended, intended, at);
+            if self.mode == WatchMode::Latency {
+                // An event that arrives before the response has zero latency after it.
+                log.success(AFTER_RESPONSE, intended, acknowledged.unwrap_or(at).min(at), at);
+            }
+            Ok(())
+        });
         Ok(())
-    }
-
-    fn start(&mut self, _: &mut Client, clock: Clock) {
-        self.samples.start(clock);
-    }
-
-    fn due(&mut self, intended: Instant) {
-        self.due = intended;
-    }
-
-    fn flush_to(&mut self, stats: &mut Stats) {
-        stats.secondary = self.mode.secondary();
-        self.created.flush_to(self.mode.creation(), stats);
-        self.samples.flush_to(stats);
     }
 
     fn pending(&mut self, _: bool) -> usize {
         self.tracker.pending()
     }
 
-    fn expire(&mut self, before: Instant) {
+    fn expire(&mut self, before: Instant, log: &mut Log) {
         let at = Instant::now();
-        (0..self.tracker.expire(before)).for_each(|_| self.samples.wrong(MISSING_EVENT, at));
-    }
-
-    fn lost(&self) -> Option<String> {
-        self.lost.clone()
+        (0..self.tracker.expire(before)).for_each(|_| log.wrong(MISSING_EVENT, at));
     }
 }
 
-fn name(plan: &Plan, number: usize) -> Bytes {
-    let mut name = Vec::new();
-    plan.key_format.write(number as u64, plan.key_size, &mut name);
-    name.into()
+// Tracks which puts each watch has received and which are still expected.
+//
+// Puts are numbered in send order, both globally and per key. Each watch stores a per-key position below which it has
+// received all puts, and the few positions above it. Concurrent puts may be applied in any order, so positions may
+// arrive out of order, but `mod_revision` must increase.
+
+const DUPLICATE_EVENT: Violation = "wrong response: a watch delivered an event twice";
+const OUT_OF_ORDER: Violation = "wrong response: a watch delivered an event out of order";
+pub(super) const MISSING_EVENT: Violation = "wrong response: a watch missed an event";
+pub(super) const UNEXPECTED_EVENT: Violation =
+    "wrong response: an event for a put that this load did not send; other clients must not write its keys";
+pub(super) const OTHER_KEY: Violation = "wrong response: an event for a key that is not watched";
+const REVISION_MISMATCH: Violation =
+    "wrong response: an event's mod_revision differs from the revision of its put";
+
+const FUTURE_REVISION: Violation =
+    "wrong response: an event's mod_revision is newer than the revision of its response";
+
+#[derive(Debug)]
+struct EventTracker {
+    keys: Vec<Key>,
+    watches: Vec<WatchProgress>,
+    /// The puts from number `first` on. Earlier ones were received by all watches or have expired.
+    puts: VecDeque<Put>,
+    first: u64,
+    /// The number of puts that a watch still has to receive.
+    pending: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Key {
+    watches: Vec<u32>,
+    puts: u64,
+}
+
+#[derive(Clone, Debug)]
+struct WatchProgress {
+    key: u32,
+    last_revision: i64,
+    /// The watch has received all positions below this one, and those in `above`.
+    below: u64,
+    above: BTreeSet<u64>,
+}
+
+#[derive(Debug)]
+struct Put {
+    key: u32,
+    /// Its index among the puts of its key.
+    position: u64,
+    intended: Instant,
+    acknowledged: Option<Instant>,
+    /// From its response or its first event. 0 until either arrives.
+    revision: i64,
+    /// The number of watches that have not received it.
+    left: u32,
+    /// The put failed, and may or may not have been applied.
+    is_unknown: bool,
+}
+
+/// When the put behind an event was due, and when it was acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct PutTimes {
+    intended: Instant,
+    acknowledged: Option<Instant>,
+}
+
+impl EventTracker {
+    /// Watch `n` watches key `n % keys`.
+    fn new(keys: usize, watches: usize) -> EventTracker {
+        let mut all = vec![Key::default(); keys];
+        (0..watches).for_each(|watch| all[watch % keys].watches.push(watch as u32));
+        let seen = |watch| WatchProgress {
+            key: (watch % keys) as u32,
+            last_revision: 0,
+            below: 0,
+            above: BTreeSet::new(),
+        };
+        EventTracker {
+            keys: all,
+            watches: (0..watches).map(seen).collect(),
+            puts: VecDeque::new(),
+            first: 0,
+            pending: 0,
+        }
+    }
+
+    /// Registers a put that is due at `intended`, and returns its number.
+    fn put(&mut self, key: usize, intended: Instant) -> u64 {
+        let Key { watches, puts } = &mut self.keys[key];
+        let left = watches.len() as u32;
+        let (key, position) = (key as u32, *puts);
+        *puts += 1;
+        self.pending += usize::from(left > 0);
+        self.puts.push_back(Put {
+            key,
+            position,
+            intended,
+            acknowledged: None,
+            revision: 0,
+            left,
+            is_unknown: false,
+        });
+        self.first + self.puts.len() as u64 - 1
+    }
+
+    fn acknowledged(&mut self, number: u64, revision: i64, at: Instant) -> Result<(), Violation> {
+        let Some(put) = self.find(number) else { return Ok(()) };
+        let known = std::mem::replace(&mut put.revision, revision);
+        put.acknowledged = Some(at);
+        self.prune();
+        if known != 0 && known != revision { Err(REVISION_MISMATCH) } else { Ok(()) }
+    }
+
+    /// Records a failed put. Its events may arrive, but are not required.
+    fn failed(&mut self, number: u64) {
+        let Some(put) = self.find(number) else { return };
+        let was_pending = put.left > 0;
+        put.is_unknown = true;
+        self.pending -= usize::from(was_pending);
+        self.prune();
+    }
+
+    /// Checks the event that `watch` received for put `number`.
+    fn event(
+        &mut self,
+        watch: usize,
+        number: u64,
+        revision: i64,
+        header_revision: i64,
+    ) -> Result<PutTimes, Violation> {
+        let next = self.first + self.puts.len() as u64;
+        let Some(put) = self.find(number) else {
+            return Err(if number < next { DUPLICATE_EVENT } else { UNEXPECTED_EVENT });
+        };
+        let (key, position, known, is_unknown) = (put.key, put.position, put.revision, put.is_unknown);
+        let times = PutTimes { intended: put.intended, acknowledged: put.acknowledged };
+        let seen = &mut self.watches[watch];
+        if seen.key != key {
+            return Err(OTHER_KEY);
+        }
+        if !seen.see(position) {
+            return Err(DUPLICATE_EVENT);
+        }
+        let in_order = revision > seen.last_revision;
+        if revision <= header_revision {
+            seen.last_revision = seen.last_revision.max(revision);
+        }
+        let put = self.find(number).expect("the put was found above");
+        put.left -= 1;
+        if known == 0 && revision <= header_revision {
+            put.revision = revision;
+        }
+        if put.left == 0 && !is_unknown {
+            self.pending -= 1;
+        }
+        self.prune();
+        match () {
+            () if revision > header_revision => Err(FUTURE_REVISION),
+            () if !in_order => Err(OUT_OF_ORDER),
+            () if known != 0 && known != revision => Err(REVISION_MISMATCH),
+            () => Ok(times),
+        }
+    }
+
+    /// The number of puts that a watch still has to receive.
+    fn pending(&self) -> usize {
+        self.pending
+    }
+
+    /// Stops waiting for the events of puts that were due before `before`. Returns the number of missing events.
+    fn expire(&mut self, before: Instant) -> u64 {
+        let mut missing = 0;
+        while let Some(put) = self.puts.front().filter(|put| put.intended < before) {
+            let Put { key, position, revision, left, is_unknown, .. } = *put;
+            if left > 0 {
+                for watch in &self.keys[key as usize].watches {
+                    self.watches[*watch as usize].see(position);
+                }
+                // Without a revision, the put may not have been applied.
+                missing += if revision == 0 { 0 } else { u64::from(left) };
+                self.pending -= usize::from(!is_unknown);
+            }
+            self.puts.pop_front();
+            self.first += 1;
+        }
+        missing
+    }
+
+    fn find(&mut self, number: u64) -> Option<&mut Put> {
+        let at = number.checked_sub(self.first)?;
+        self.puts.get_mut(usize::try_from(at).ok()?)
+    }
+
+    /// Removes the oldest puts that are complete.
+    fn prune(&mut self) {
+        while let Some(put) = self.puts.front() {
+            if put.left > 0 || put.acknowledged.is_none() && !put.is_unknown {
+                return;
+            }
+            self.puts.pop_front();
+            self.first += 1;
+        }
+    }
+}
+
+impl WatchProgress {
+    /// Marks a position as received. Returns false for a duplicate.
+    fn see(&mut self, position: u64) -> bool {
+        if position < self.below || !self.above.is_empty() && self.above.contains(&position) {
+            return false;
+        }
+        if position > self.below {
+            return self.above.insert(position);
+        }
+        self.below += 1;
+        while self.above.remove(&self.below) {
+            self.below += 1;
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Watches 0 and 2 watch the first key, and watch 1 the second.
+    fn tracker(now: Instant) -> EventTracker {
+        let mut tracker = EventTracker::new(2, 3);
+        for (number, key) in [0, 0, 1].into_iter().enumerate() {
+            assert_eq!(tracker.put(key, now), number as u64);
+        }
+        tracker
+    }
+
+    #[test]
+    fn accepts_events_and_responses_in_any_order() {
+        let now = Instant::now();
+        let mut tracker = tracker(now);
+        let later = now + Duration::from_millis(1);
+        // The second put is applied before the first, and one of its events arrives before its response.
+        assert_eq!(tracker.event(0, 1, 10, 99), Ok(PutTimes { intended: now, acknowledged: None }));
+        assert_eq!(tracker.acknowledged(1, 10, later), Ok(()));
+        assert_eq!(tracker.acknowledged(0, 11, later), Ok(()));
+        assert_eq!(tracker.event(0, 0, 11, 99), Ok(PutTimes { intended: now, acknowledged: Some(later) }));
+        assert_eq!(tracker.pending(), 3);
+        assert!(tracker.event(2, 1, 10, 99).is_ok() && tracker.event(2, 0, 11, 99).is_ok());
+        assert!(tracker.acknowledged(2, 12, later).is_ok() && tracker.event(1, 2, 12, 99).is_ok());
+        assert_eq!((tracker.pending(), tracker.puts.len(), tracker.first), (0, 0, 3));
+        assert_eq!(tracker.expire(later + Duration::from_secs(9)), 0);
+    }
+
+    #[test]
+    fn detects_every_violation() {
+        let now = Instant::now();
+        let mut tracker = tracker(now);
+        assert!(tracker.acknowledged(0, 10, now).is_ok() && tracker.acknowledged(1, 11, now).is_ok());
+        assert_eq!(tracker.event(1, 0, 10, 99), Err(OTHER_KEY));
+        assert_eq!(tracker.event(1, 3, 10, 99), Err(UNEXPECTED_EVENT));
+        assert!(tracker.event(0, 1, 11, 99).is_ok());
+        assert_eq!(tracker.event(0, 1, 11, 99), Err(DUPLICATE_EVENT));
+        assert_eq!(tracker.event(0, 0, 10, 99), Err(OUT_OF_ORDER));
+        assert_eq!(tracker.event(0, 0, 10, 99), Err(DUPLICATE_EVENT));
+        assert_eq!(tracker.event(2, 0, 9, 99), Err(REVISION_MISMATCH));
+        let mut beyond = self::tracker(now);
+        assert_eq!(beyond.event(2, 0, 9, 8), Err(FUTURE_REVISION));
+        assert!(beyond.acknowledged(0, 5, now).is_ok() && beyond.event(2, 1, 6, 8).is_ok());
+        // Watch 2 never receives put 1, and the outcome of put 2 is unknown.
+        assert_eq!(tracker.expire(now), 0, "puts due at the cutoff are still pending");
+        assert_eq!(tracker.expire(now + Duration::from_nanos(1)), 1);
+        assert_eq!((tracker.pending(), tracker.first), (0, 3));
+        assert_eq!(
+            tracker.event(2, 1, 11, 99),
+            Err(DUPLICATE_EVENT),
+            "an expired event must not arrive later"
+        );
+        let mut first = self::tracker(now);
+        assert!(first.event(1, 2, 20, 99).is_ok());
+        assert_eq!(first.acknowledged(2, 21, now), Err(REVISION_MISMATCH));
+    }
+
+    #[test]
+    fn events_of_failed_puts_are_optional() {
+        let now = Instant::now();
+        let mut tracker = tracker(now);
+        (0..3).for_each(|number| tracker.failed(number));
+        assert_eq!(tracker.pending(), 0);
+        assert!(tracker.event(0, 1, 5, 99).is_ok());
+        assert_eq!(tracker.event(0, 1, 5, 99), Err(DUPLICATE_EVENT));
+        // One watch received the event, so the other must receive it too.
+        assert_eq!(tracker.expire(now + Duration::from_secs(1)), 1);
+        assert_eq!((tracker.pending(), tracker.puts.len()), (0, 0));
+    }
 }
