@@ -6,7 +6,8 @@ use std::str::FromStr;
 
 use bench::measure::units::micros;
 use bench::measure::{
-    Error, Latencies, Result, Table, check_outputs_beside, parse_duration_or_zero, print_line, write_json,
+    Error, Latencies, Result, Table, check_outputs_beside, parse_duration_or_zero, print_line, printable,
+    write_json,
 };
 use clap::Args;
 use rand::{RngExt, SeedableRng};
@@ -108,6 +109,7 @@ fn read_member(path: &Path, doubts: &mut Vec<String>) -> Result<Member> {
     let findings = time.iter().flat_map(|time| &time.findings);
     let reasons = [
         document.check.as_ref().and_then(|check| check.lost_writes.clone()),
+        document.missing_journal.as_deref().map(printable),
         document.quick.then(|| "a quick run is not reliable".to_owned()),
         (sync.count() < MIN_SYNCS).then(|| format!("{} syncs are too few for a p99", sync.count())),
         request_us

@@ -72,6 +72,9 @@ pub(crate) struct Document {
     /// What stores `dir`. Absent for the results of other programs, and in older reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) setup: Option<Setup>,
+    /// A sentence on the file system that has no journal. `qualify` stores it, because its run may have no verdict.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) missing_journal: Option<String>,
     /// Whether the run used `--quick`, whose figures are not reliable.
     pub(crate) quick: bool,
     #[serde(default)]

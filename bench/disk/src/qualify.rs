@@ -39,6 +39,7 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     announce(&phases, &settings, &arguments.dir)?;
     let mut document = Document::new(&arguments.dir, arguments.quick);
     document.setup = Some(Setup::of(&arguments.dir));
+    document.missing_journal = Storage::of(&arguments.dir).missing_journal;
     let (free_bytes, thresholds) = (free_bytes(&arguments.dir)?, settings.thresholds);
     let mut session = Session::new(Context { settings, stop, dir }, stalls.clone(), document);
     match measure(&phases, &mut session, arguments.outputs.json.as_deref()) {
@@ -53,7 +54,7 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
         let verdict = verdict::conclude(&measurement, arguments.target.program(), &document, &thresholds);
         document.verdict = Some(stalls.with_doubts(verdict, document.kind));
         document.check = Some(measurement);
-    } else if let Some(reason) = Storage::of(&arguments.dir).missing_journal {
+    } else if let Some(reason) = &document.missing_journal {
         note(format_args!("graven-disk: {reason}"));
     }
     publish(&document, arguments)?;

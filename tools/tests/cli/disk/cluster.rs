@@ -22,6 +22,7 @@ fn cluster(arguments: &str) -> (Output, TempDir) {
         ("bench.json", new.replace("\"graven-disk\"", "\"graven-bench\"")),
         ("prediction.json", new.replace("\"qualify\"", "\"cluster\"")),
         ("empty.json", without_syncs.to_string()),
+        ("partial.json", new.replacen('{', r#"{"missing_journal": "It has no journal.","#, 1)),
         ("new.json", new),
     ] {
         fs::write(dir.path().join(name), text).unwrap();
@@ -45,6 +46,12 @@ fn predicts_from_reports_of_every_version() {
         assert!(round_trip_us < read && read < put && put < round_trip_us + 3e3, "{row}");
     }
     assert_eq!(cluster("new.json").0.status.code(), Some(0), "one member has no round trips");
+}
+
+#[test]
+fn doubts_a_file_system_without_a_journal_although_the_report_has_no_check() {
+    let text = String::from_utf8(cluster("partial.json").0.stdout).unwrap();
+    assert!(text.contains("but: partial.json: It has no journal."), "{text}");
 }
 
 mod long {

@@ -182,10 +182,32 @@ mod timed {
         let watch = r#"bare d; "$0" watch d --textfile a.prom 2>notes & until [ -s notes ]; do sleep 0.01; done
             kill $!; wait; cat notes; exit"#;
         expect(watch, "", 0, cause);
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_power_cut_test_without_a_journal_warns_before_the_cut_and_after_it() {
         let cut = r#"bare d; "$0" honesty witness --listen 127.0.0.1:0 --record record >said 2>&1 & trap "kill $!" EXIT
             until address=$(grep -so '127.0.0.1:[0-9]*' said); do kill -0 $!; sleep 0.01; done
             "$0" honesty write d --witness $address --size 32MiB --duration 1s"#;
-        expect(cut, "honesty verify --record record --no-reboot", 1, "are present unfit: The file system");
+        let (code, text) = run(cut, "honesty verify --record record --no-reboot");
+        let (before, after) = text.split_once("is writing: cut the power").expect(&text);
+        assert!(before.contains("unfit: The file system") && before.contains("has no journal"), "{text}");
+        assert!(code == 1 && after.contains("are present unfit: The file system"), "{text}");
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_partial_qualify_warns_of_a_missing_journal_and_cluster_repeats_it() {
+        // The log needs more space than `bare` has.
+        let script = r#"mkdir d; truncate -s 1G i; mkfs.ext4 -q -O ^has_journal i; mount -o loop,noinit_itable i d
+            "$0" qualify d --phases time --duration 10s --json partial.json; "$0" cluster partial.json; exit"#;
+        let (code, text) = run(script, "");
+        for warning in ["graven-disk: The file system (", "but: partial.json: The file system ("] {
+            assert!(code == 0 && text.contains(warning), "{warning} in {code}, {text}");
+        }
+        let (code, text) = run("image . d", "qualify --phases environment");
+        assert!(code == 0 && !text.contains("has no journal"), "{code}, {text}");
     }
 
     #[test]
