@@ -21,7 +21,7 @@ use rustix::fs::Advice;
 use serde::{Deserialize, Serialize};
 use wal::{Access, Io, Method, OsIo};
 
-use crate::commit::{Knee, Load, TestLog, load_cost};
+use crate::commit::{Knee, Load, TestLog, load_cost, rate_below};
 use crate::phase::{Context, Cost, Settings};
 use crate::runner::Runner;
 use BackgroundLoad::{Checkpoint, Neighbor, Reader};
@@ -31,10 +31,6 @@ const MIN_TIME: Duration = Duration::from_millis(300);
 const ROUNDS: u32 = 3;
 /// The load, as a share of the knee.
 const KNEE_SHARE: f64 = 0.25;
-/// In records per second, as in the `time` phase.
-const MAX_RATE: f64 = 20_000.0;
-/// Used if no knee is known.
-const DEFAULT_RATE: f64 = 200.0;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Disturbance {
@@ -92,7 +88,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
     let time = slice(&context.settings);
     let stop = &context.stop;
 
-    let rate = knee.map_or(DEFAULT_RATE, |knee| (knee.per_second * KNEE_SHARE).min(MAX_RATE));
+    let rate = rate_below(knee, KNEE_SHARE);
     let dir = context.dir.scratch_dir("companions")?;
     let mut progress = Progress::new(ROUNDS as usize * (1 + BackgroundLoad::ALL.len()));
     BackgroundLoad::prepare(dir.path(), stop)?;
@@ -103,7 +99,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
     for round in 1..=ROUNDS {
         progress.stage(&format!("alone, round {round}"));
         log.wait_until_idle()?;
-        let result = log.run_load(Load::PerSecond(rate), time, stop, &mut progress)?;
+        let (result, _) = log.run_load(Load::PerSecond(rate), time, stop, &mut progress)?;
         alone.latency.merge(&result.latency);
         alone.sync.merge(&result.sync);
         for (load, slices) in BackgroundLoad::ALL.into_iter().zip(&mut beside) {
@@ -114,7 +110,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
                 log.run_load(Load::PerSecond(rate), time, stop, &mut progress)
             })?;
             log.series.disturb(false);
-            let result = result?;
+            let (result, _) = result?;
             slices.latency.merge(&result.latency);
             slices.sync.merge(&result.sync);
             slices.companion_bytes += moved / f64::from(ROUNDS);
@@ -141,27 +137,18 @@ fn slices(disturbance: &Disturbance) -> Table {
     let mut table =
         Table::labeled(1, ["with", "p50", "p99", "p99.9", "max", "p99 ratio", "sync p99", "its I/O"]);
     for one in all(disturbance) {
-        let latency = one.latency.summary();
-        table.row([
-            one.name.clone(),
-            micros(latency.p50_us),
-            micros(latency.p99_us),
-            micros(latency.p999_us),
-            micros(latency.max_us),
-            format!("{:.1}", one.ratio(&disturbance.alone)),
-            if one.sync.count() > 0 { micros(one.sync.micros(0.99)) } else { String::new() },
-            format!("{}/s", bytes(one.companion_bytes as u64)),
-        ]);
+        let (ratio, times) = (one.ratio(&disturbance.alone), one.latency.texts([0.5, 0.99, 0.999, 1.0]));
+        let sync = if one.sync.count() > 0 { micros(one.sync.micros(0.99)) } else { String::new() };
+        let rest = [format!("{ratio:.1}"), sync, format!("{}/s", bytes(one.companion_bytes as u64))];
+        table.row([one.name.clone()].into_iter().chain(times).chain(rest));
     }
     table
 }
 
 pub(crate) fn section(disturbance: &Disturbance) -> Option<Section> {
-    let worst = disturbance
-        .beside
-        .iter()
-        .max_by(|one, other| one.ratio(&disturbance.alone).total_cmp(&other.ratio(&disturbance.alone)))?;
-    let title = format!("The {} multiplies the p99 by {:.1}", worst.name, worst.ratio(&disturbance.alone));
+    let Disturbance { alone, beside, .. } = disturbance;
+    let worst = beside.iter().max_by(|one, other| one.ratio(alone).total_cmp(&other.ratio(alone)))?;
+    let title = format!("The {} multiplies the p99 by {:.1}", worst.name, worst.ratio(alone));
     let bars = all(disturbance).map(|one| Bar {
         name: one.name.clone(),
         value: one.latency.micros(0.99),
@@ -169,25 +156,14 @@ pub(crate) fn section(disturbance: &Disturbance) -> Option<Section> {
         ..Bar::default()
     });
     let bars = Bars { unit: "us".into(), bars: bars.collect(), scale: Scale::Log, ..Bars::default() };
-    Some(
-        Section::new("disturbance", title)
-            .with("The same load runs alone and with three kinds of background I/O: Graven's own checkpoint, a reader \
-                 of a large file, and another program that syncs continuously. The load is a quarter of the knee, \
-                 and at most 20,000 records per second. The cases alternate in short slices.")
-            .with(
-                Figure::new(
-                    format!(
-                        "With the {} the p99 of a record is {}, and alone it is {}",
-                        worst.name,
-                        micros(worst.latency.micros(0.99)),
-                        micros(disturbance.alone.latency.micros(0.99))
-                    ),
-                    bars,
-                )
-                .caption("p99 of records; the lines reach from p50 to p99.9. The scale is logarithmic."),
-            )
-            .with(slices(disturbance)),
-    )
+    let text = "The same load runs alone and with three kinds of background I/O: Graven's own checkpoint, a reader \
+        of a large file, and another program that syncs continuously. The load is a quarter of the knee, \
+        and at most 20,000 records per second. The cases alternate in short slices.";
+    let [beside, alone] = [worst, alone].map(|slices| micros(slices.latency.micros(0.99)));
+    let finding = format!("With the {} the p99 of a record is {beside}, and alone it is {alone}", worst.name);
+    let caption = "p99 of records; the lines reach from p50 to p99.9. The scale is logarithmic.";
+    let figure = Figure::new(finding, bars).caption(caption);
+    Some(Section::new("disturbance", title).with(text).with(figure).with(slices(disturbance)))
 }
 
 /// The write size and rate of a checkpoint, as in the server.

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use bench::measure::{Stop, WorkDir};
+use bench::measure::{Stop, WorkDir, parse_duration};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use wal::Method;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cost {
@@ -16,11 +18,8 @@ pub(crate) struct Cost {
 pub(crate) struct Settings {
     /// Multiplies the durations of all phases. The default is 1.
     pub(crate) scale: f64,
-    /// Whether the run is only a smoke test.
-    pub(crate) quick: bool,
     /// How the log makes appends durable.
-    pub(crate) method: wal::Method,
-    pub(crate) thresholds: Thresholds,
+    pub(crate) method: Method,
     pub(crate) target: Target,
 }
 
@@ -54,6 +53,20 @@ fn node_count(text: &str) -> Result<u32, &'static str> {
     count.ok_or("give a number from 1 to 100000, with digits only")
 }
 
+/// Parses `--method` by the log's own names.
+pub(crate) fn log_method() -> impl TypedValueParser<Value = Method> {
+    let values = Method::NAMES.map(|(name, method)| {
+        PossibleValue::new(name).help(match method {
+            Method::Auto => "The log's own choice",
+            Method::Ring => "io_uring, one O_DIRECT write with DSYNC",
+            Method::DirectDsync => "O_DIRECT and RWF_DSYNC",
+            Method::Dsync => "RWF_DSYNC through the page cache",
+            Method::Fdatasync => "write, then fdatasync",
+        })
+    });
+    PossibleValuesParser::new(values).map(|name| Method::from_name(&name).expect("clap has checked the name"))
+}
+
 impl Target {
     pub(crate) fn nodes(self) -> u32 {
         self.nodes.unwrap_or(1_000)
@@ -64,18 +77,23 @@ impl Target {
     }
 }
 
-/// The user's limits from `--p99`, `--p999` and `--puts`.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+/// The user's own bounds.
+#[derive(clap::Args, Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Thresholds {
+    /// Report unfit if the p99 of durable writes exceeds TIME.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, allow_hyphen_values = true)]
     pub(crate) p99: Option<Duration>,
+    /// Report unfit if the p99.9 of durable writes exceeds TIME.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, allow_hyphen_values = true)]
     pub(crate) p999: Option<Duration>,
+    /// Report unfit unless the disk sustains COUNT puts per second.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..), allow_negative_numbers = true)]
     pub(crate) puts: Option<u64>,
 }
 
 impl Default for Settings {
     fn default() -> Settings {
-        let (thresholds, target) = Default::default();
-        Settings { scale: 1.0, quick: false, method: wal::Method::Auto, thresholds, target }
+        Settings { scale: 1.0, method: Method::Auto, target: Target::default() }
     }
 }
 

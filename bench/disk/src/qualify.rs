@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use bench::measure::units::bytes;
 use bench::measure::{
-    Error, Result, Setup, Stop, Storage, WalMethod, free_bytes, guard, is_stream, note, parse_duration,
-    public_path, write_json,
+    Error, Result, Setup, Stop, Storage, free_bytes, guard, is_stream, note, parse_duration, public_path,
+    write_json,
 };
 use clap::Args;
 
 use crate::commit::{self, Knee, TestLog};
 use crate::document::{Document, Ending};
-use crate::phase::{Context, Cost, Settings, Target, Thresholds};
+use crate::phase::{Context, Cost, Settings, Target, Thresholds, log_method};
 use crate::report::{self, Outputs};
 use crate::stall_monitor::StallMonitor;
 use crate::terminal::time_text;
@@ -37,10 +37,13 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     // This comes first, because it frees the space that a killed run has left.
     let dir = stalls.create_work_dir(&arguments.dir)?;
     announce(&phases, &settings, &arguments.dir)?;
+    if arguments.quick {
+        note("--quick: this is a smoke test, and its results are not reliable");
+    }
     let mut document = Document::new(&arguments.dir, arguments.quick);
     document.setup = Some(Setup::of(&arguments.dir));
     document.missing_journal = Storage::of(&arguments.dir).missing_journal;
-    let (free_bytes, thresholds) = (free_bytes(&arguments.dir)?, settings.thresholds);
+    let (free_bytes, thresholds) = (free_bytes(&arguments.dir)?, arguments.thresholds);
     let mut session = Session::new(Context { settings, stop, dir }, stalls.clone(), document);
     match measure(&phases, &mut session, arguments.outputs.json.as_deref()) {
         Ok(()) => session.document.ending = Ending::Complete,
@@ -64,9 +67,9 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
 /// Rejects a flag of the verdict that the selected phases could not judge.
 fn check_bounds(arguments: &QualifyArguments, phases: &[&Phase]) -> Result<()> {
     let flags = [
-        ("--p99", arguments.p99.is_some(), "time,verdict"),
-        ("--p999", arguments.p999.is_some(), "time,verdict"),
-        ("--puts", arguments.puts.is_some(), "log,verdict"),
+        ("--p99", arguments.thresholds.p99.is_some(), "time,verdict"),
+        ("--p999", arguments.thresholds.p999.is_some(), "time,verdict"),
+        ("--puts", arguments.thresholds.puts.is_some(), "log,verdict"),
         ("--nodes", arguments.target.nodes.is_some(), "verdict"),
         ("--for", arguments.target.program.is_some(), "verdict"),
     ];
@@ -137,23 +140,18 @@ fn selected(names: &[String]) -> Result<Vec<&'static Phase>> {
 }
 
 fn settings(arguments: &QualifyArguments, phases: &[&Phase]) -> Settings {
-    let mut settings = Settings {
-        scale: 1.0,
-        quick: arguments.quick,
-        method: arguments.method.method(),
-        thresholds: Thresholds { p99: arguments.p99, p999: arguments.p999, puts: arguments.puts },
-        target: arguments.target,
-    };
     let duration = if arguments.quick { Some(QUICK) } else { arguments.duration };
-    if let Some(duration) = duration {
-        // With `--quick`, scale as for a run of all phases, so that a single phase does not get longer.
-        let among = if arguments.quick { PHASES.iter().collect() } else { phases.to_vec() };
-        let whole: Duration = among.iter().map(|phase| (phase.cost)(&Settings::default()).time).sum();
-        settings.scale = duration.as_secs_f64() / whole.as_secs_f64().max(1.0);
-    } else if arguments.full {
-        settings.scale = FULL_SCALE;
-    }
-    settings
+    let scale = match duration {
+        Some(duration) => {
+            // With `--quick`, scale as for a run of all phases, so that a single phase does not get longer.
+            let among = if arguments.quick { PHASES.iter().collect() } else { phases.to_vec() };
+            let whole: Duration = among.iter().map(|phase| (phase.cost)(&Settings::default()).time).sum();
+            duration.as_secs_f64() / whole.as_secs_f64().max(1.0)
+        }
+        None if arguments.full => FULL_SCALE,
+        None => 1.0,
+    };
+    Settings { scale, method: arguments.method, target: arguments.target }
 }
 
 /// Checks the free space and prints how much will be written.
@@ -173,9 +171,6 @@ fn announce(phases: &[&Phase], settings: &Settings, dir: &Path) -> Result<()> {
         bytes(free_bytes(dir)?),
         time_text(time),
     ));
-    if settings.quick {
-        note("--quick: this is a smoke test, and its results are not reliable");
-    }
     Ok(())
 }
 
@@ -204,18 +199,11 @@ pub(crate) struct QualifyArguments {
     /// Write the latencies over time to FILE as an HdrHistogram log.
     #[arg(long, value_name = "FILE")]
     pub(crate) hdr: Option<PathBuf>,
-    /// Report unfit if the p99 of durable writes exceeds TIME.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, allow_hyphen_values = true)]
-    pub(crate) p99: Option<Duration>,
-    /// Report unfit if the p99.9 of durable writes exceeds TIME.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, allow_hyphen_values = true)]
-    pub(crate) p999: Option<Duration>,
-    /// Report unfit unless the disk sustains COUNT puts per second.
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..), allow_negative_numbers = true)]
-    pub(crate) puts: Option<u64>,
+    #[command(flatten)]
+    thresholds: Thresholds,
     /// How appends to the log are made durable.
-    #[arg(long, value_enum, default_value_t)]
-    pub(crate) method: WalMethod,
+    #[arg(long, default_value = "auto", value_parser = log_method())]
+    pub(crate) method: wal::Method,
     /// Allow DIR to be on a tmpfs.
     #[arg(long)]
     pub(crate) allow_tmpfs: bool,

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use bench::measure::report::Section;
 use bench::measure::units::{micros, rounded};
-use bench::measure::{Align, Cell, Error, Latencies, Result, Stop, Table, Tone, note};
+use bench::measure::{Cell, Error, Latencies, Result, Stop, Table, Tone, note};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use serde::{Deserialize, Serialize};
 
 use super::phase::{Context, Cost, Settings};
 use crate::runner::{Runner, scramble, timed};
-use crate::terminal::wrapped;
+use crate::terminal::paragraph;
 
 /// A published fio benchmark.
 #[derive(Clone, Copy, Debug)]
@@ -74,6 +74,10 @@ impl Row {
         let share = if self.name == "openshift" { 0.999 } else { 0.99 };
         self.sync.count() > 0 && self.sync.micros(share) < self.bound_us
     }
+
+    fn ending(&self) -> &'static str {
+        if self.complete { "" } else { ", stopped at the time limit" }
+    }
 }
 
 fn time_limit(settings: &Settings) -> Duration {
@@ -118,45 +122,20 @@ fn run_recipe(recipe: Recipe, dir: &Path, time_limit: Duration, stop: &Stop) -> 
         timed(&mut sync, || file.sync_data())
     })?;
     let (complete, seconds) = (sync.count() == total_bytes / bytes, runner.elapsed().as_secs_f64());
-    Ok(Row {
-        name: name.into(),
-        by: by.into(),
-        bytes,
-        total_bytes,
-        bound_us: BOUND_US,
-        complete,
-        seconds,
-        sync,
-    })
+    let (name, by) = (name.to_owned(), by.to_owned());
+    Ok(Row { name, by, bytes, total_bytes, bound_us: BOUND_US, complete, seconds, sync })
 }
 
 // Renders the results of the `recipes` phase as a table and as an HTML section.
 
 fn rows(recipes: &Recipes) -> Table {
-    let heads = [
-        ("recipe", Align::Left),
-        ("syncs", Align::Right),
-        ("p50", Align::Right),
-        ("p99", Align::Right),
-        ("p99.9", Align::Right),
-        ("longest", Align::Right),
-        ("bound", Align::Right),
-        ("passes", Align::Left),
-    ];
-    let mut table = Table::new(heads);
+    let mut table = Table::labeled(1, ["recipe", "syncs", "p50", "p99", "p99.9", "longest", "bound"])
+        .with_label("passes");
     for row in &recipes.rows {
         let (passes, tone) = if row.passes() { ("yes", Tone::Good) } else { ("no", Tone::Bad) };
-        let time = |share| Cell::from(micros(row.sync.micros(share)));
-        table.row([
-            Cell::from(row.name.clone()),
-            Cell::from(row.sync.count().to_string()),
-            time(0.5),
-            time(0.99),
-            time(0.999),
-            time(1.0),
-            Cell::from(micros(row.bound_us)),
-            Cell::new(passes, tone),
-        ]);
+        let times = row.sync.texts([0.5, 0.99, 0.999, 1.0]).into_iter().chain([micros(row.bound_us)]);
+        let cells = [row.name.clone(), row.sync.count().to_string()].into_iter().chain(times);
+        table.row(cells.map(Cell::from).chain([Cell::new(passes, tone)]));
     }
     table
 }
@@ -166,10 +145,8 @@ pub(crate) fn table(recipes: &Recipes) -> String {
     let mut out =
         format!("Known recipes (one writer, write + fdatasync; latency of the fdatasync)\n{table}\n");
     for row in &recipes.rows {
-        let end = if row.complete { "" } else { ", stopped at the time limit" };
         let rate = rounded(row.sync.count() as f64 / row.seconds.max(1e-9));
-        let text = format!("{}: {}; {rate} writes/s{end}", row.name, row.by);
-        wrapped(&text, 80).iter().for_each(|line| out += &format!("{line}\n"));
+        out += &paragraph(&format!("{}: {}; {rate} writes/s{}", row.name, row.by, row.ending()));
     }
     out
 }
@@ -183,12 +160,8 @@ pub(crate) fn section(recipes: &Recipes) -> Section {
     };
     let text = "The recipes run as in fio: one writer calls fdatasync after each write, and the table shows the latency of \
          that call. They do not cover several writers, background I/O, or changes over time.";
-    let mut section = Section::new("recipes", title).with(text).with(rows(recipes));
-    for row in &recipes.rows {
-        let end = if row.complete { "" } else { ", stopped at the time limit" };
-        section = section.with(format!("{}: {}{end}.", row.name, row.by));
-    }
-    section
+    let sources = recipes.rows.iter().map(|row| format!("{}: {}{}.", row.name, row.by, row.ending()));
+    Section::new("recipes", title).with(text).with(rows(recipes)).with_all(sources)
 }
 
 #[cfg(test)]

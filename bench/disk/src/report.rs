@@ -81,7 +81,7 @@ pub(crate) fn no_latencies(path: &Path) -> Error {
 /// Writes the latencies of all durable writes and of the records of the steady load.
 pub(crate) fn write_log(document: &Document, path: &Path) -> Result<()> {
     let Some(time) = &document.over_time else { return Err(no_latencies(path)) };
-    let steady = time.spans.iter().rev().find(|span| span.name == "time").map_or(0.0, |span| span.from);
+    let steady = time.spans.iter().rev().find(|span| span.label == "time").map_or(0.0, |span| span.from);
     let steady = Duration::try_from_secs_f64(steady).unwrap_or_default();
     let begun = UNIX_EPOCH + Duration::from_secs(document.begun);
     let tracks = [("sync", Duration::ZERO, &time.syncs), ("record", steady, &time.steady)];
@@ -162,9 +162,8 @@ fn lead_with(document: &Document, endurance: &endurance::Endurance, page: &mut P
     let verdict = page.verdict.replace(banner(document, endurance));
     if let Some((verdict, section)) = verdict.zip(page.sections.first_mut()) {
         let headline = Block::Note(verdict.tone, verdict.headline);
-        section
-            .blocks
-            .splice(..0, [headline].into_iter().chain(verdict.reasons.into_iter().map(Block::Text)));
+        let reasons = verdict.reasons.into_iter().map(Block::Text);
+        section.blocks.splice(..0, [headline].into_iter().chain(reasons));
     }
     page.sections.splice(..0, endurance::sections(endurance));
 }

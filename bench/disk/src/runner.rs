@@ -33,16 +33,8 @@ impl<'a> Runner<'a> {
     /// At most so many `operations` begin, and none after `time`.
     pub(crate) fn new(stop: &'a Stop, operations: u64, time: Duration) -> Runner<'a> {
         let (next, ended, sleepers) = Default::default();
-        Runner {
-            stop,
-            started: Instant::now(),
-            time,
-            rate: None,
-            next,
-            limit: operations.into(),
-            ended,
-            sleepers,
-        }
+        let (started, limit) = (Instant::now(), operations.into());
+        Runner { stop, started, time, rate: None, next, limit, ended, sleepers }
     }
 
     pub(crate) fn endless(stop: &'a Stop) -> Runner<'a> {
@@ -174,6 +166,13 @@ pub(crate) fn scramble(bytes: &mut [u8], number: u64) {
         state ^= state << 17;
         chunk.copy_from_slice(&state.to_le_bytes()[..chunk.len()]);
     }
+}
+
+/// So many bytes of [`scramble`].
+pub(crate) fn noise(length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    scramble(&mut bytes, 1);
+    bytes
 }
 
 /// Random bytes for one writer. They are drawn beforehand, because a drive can be faster than the generator.

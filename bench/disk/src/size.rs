@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bench::measure::{
-    Align, AlignedBuffer, DeviceCounter, DirectIo, Error, Result, Setup, Stop, Storage, Table, WorkDir,
-    free_bytes, guard, note, parse_duration, print_line, public_path, units,
+    AlignedBuffer, DeviceCounter, DirectIo, Error, Result, Setup, Stop, Storage, Table, WorkDir, free_bytes,
+    guard, note, parse_duration, print_line, public_path, units,
 };
 use clap::{Args, value_parser};
 use rand::{RngExt, SeedableRng};
@@ -69,11 +69,8 @@ impl Arguments {
     fn needed_rates(&self) -> Rates {
         let bytes = f64::from(self.store_gib) * GIB / self.copy_time.as_secs_f64();
         let uncached = (1.0 - CACHE_SHARE * f64::from(self.memory_gib) / f64::from(self.store_gib)).max(0.0);
-        Rates {
-            written_bytes: bytes,
-            read_bytes: bytes,
-            random_reads: f64::from(self.keys_per_second) * uncached,
-        }
+        let random_reads = f64::from(self.keys_per_second) * uncached;
+        Rates { written_bytes: bytes, read_bytes: bytes, random_reads }
     }
 }
 
@@ -102,13 +99,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
         ("random reads of 32 KiB a second", needed.random_reads, found.random_reads, units::rounded),
         ("free space", space, free as f64, size),
     ];
-    let columns = [
-        ("requirement", Align::Left),
-        ("needed", Align::Right),
-        ("measured", Align::Right),
-        ("", Align::Left),
-    ];
-    let mut table = Table::new(columns);
+    let mut table = Table::labeled(1, ["requirement", "needed", "measured"]).with_label("");
     for (name, needed, found, show) in rows {
         let verdict = if found >= needed { "fit" } else { "unfit" };
         table.row([name.to_owned(), show(needed), show(found), verdict.to_owned()]);

@@ -14,7 +14,7 @@ use std::{io, thread};
 
 use base::host::{self, Io};
 use base::threads::lock;
-use bench::measure::disks::DeviceStack;
+use bench::measure::machine::Device;
 use bench::measure::units::seconds;
 use bench::measure::{BLOCK, Error, PauseMonitor, Result, WorkDir, cpu, read_trimmed};
 
@@ -114,14 +114,9 @@ impl Record {
 
 impl StallMonitor {
     pub(crate) fn start() -> StallMonitor {
-        let record = Record {
-            started: Instant::now(),
-            pauses: PauseMonitor::start(),
-            gaps: Mutex::default(),
-            is_idle: AtomicBool::new(false),
-            doubts: Mutex::default(),
-        };
-        StallMonitor { record: Arc::new(record) }
+        let (started, pauses) = (Instant::now(), PauseMonitor::start());
+        let (gaps, is_idle, doubts) = Default::default();
+        StallMonitor { record: Arc::new(Record { started, pauses, gaps, is_idle, doubts }) }
     }
 
     pub(crate) fn started(&self) -> Instant {
@@ -211,14 +206,9 @@ impl StallMonitor {
         }?;
         let file = work.path().join(TEST_FILE);
         self.time(|| fs::write(&file, [0; BLOCK])).map_err(Error::io("write", &file))?;
-        let device = self.time(|| DeviceStack::below(dir)).top.map(|top| top.join("stat"));
-        let mut poller = Poller {
-            device,
-            totals: [0; 2],
-            recent: VecDeque::new(),
-            since: self.record.now(),
-            cpu_before: cpu::of_process(),
-        };
+        let device = self.time(|| Device::of(dir));
+        let (since, cpu_before) = (self.record.now(), cpu::of_process());
+        let mut poller = Poller { device, totals: [0; 2], recent: VecDeque::new(), since, cpu_before };
         poller.totals = poller.read_totals();
         let record = Arc::downgrade(&self.record);
         thread::spawn(move || {
@@ -260,8 +250,7 @@ impl StallMonitor {
 }
 
 struct Poller {
-    /// The counters of the block device, if there is one.
-    device: Option<PathBuf>,
+    device: Option<Device>,
     /// The bytes that the process and the device have written.
     totals: [u64; 2],
     /// The time and the bytes of the last polls that found progress.
@@ -274,8 +263,7 @@ struct Poller {
 
 impl Poller {
     fn read_totals(&self) -> [u64; 2] {
-        let sectors = || read_trimmed(self.device.as_ref()?)?.split_whitespace().nth(6)?.parse::<u64>().ok();
-        [written_with_children(), sectors().unwrap_or(0) * 512]
+        [written_with_children(), self.device.as_ref().and_then(Device::written_bytes).unwrap_or(0)]
     }
 
     /// The bytes since the last poll, if they are progress.

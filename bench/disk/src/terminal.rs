@@ -9,11 +9,15 @@ pub(crate) fn time_text(time: std::time::Duration) -> String {
     }
 }
 
+/// Whole lines for a terminal of 80 columns.
+pub(crate) fn paragraph(text: &str) -> String {
+    wrapped(text, 80).join("\n") + "\n"
+}
+
 /// Wraps text at `width`. Splits words that are longer than a line.
 pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
-    for word in text.split_whitespace() {
-        let mut word = word;
+    for mut word in text.split_whitespace() {
         loop {
             let line = lines.last_mut().expect("lines is never empty");
             let needed = line.len() + usize::from(!line.is_empty()) + word.len();
@@ -25,7 +29,7 @@ pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
                 break;
             }
             if line.is_empty() {
-                let cut = (0..=width).rev().find(|&cut| word.is_char_boundary(cut)).unwrap_or(0).max(1);
+                let cut = word.floor_char_boundary(width).max(1);
                 line.push_str(&word[..cut]);
                 word = &word[cut..];
             }

@@ -11,16 +11,11 @@ use rand_chacha::ChaCha8Rng;
 /// An endless iterator of intended start times, in ascending order, relative to the start of the run.
 #[derive(Clone, Debug)]
 pub struct Arrivals {
-    gap: Gap,
+    /// Draws exponential gaps. Without it, they are fixed.
+    random: Option<Box<ChaCha8Rng>>,
     mean_gap_nanos: f64,
     /// A float, so that fractional gaps keep the mean rate. It is precise enough for 100 days.
     next_nanos: f64,
-}
-
-#[derive(Clone, Debug)]
-enum Gap {
-    Fixed,
-    Exponential(Box<ChaCha8Rng>),
 }
 
 impl Arrivals {
@@ -39,8 +34,7 @@ impl Arrivals {
     ///
     /// If the rate is not a positive number.
     pub(crate) fn poisson_of(per_second: f64, random: ChaCha8Rng) -> Arrivals {
-        let mut arrivals = Arrivals::fixed(per_second);
-        arrivals.gap = Gap::Exponential(Box::new(random));
+        let mut arrivals = Arrivals { random: Some(Box::new(random)), ..Arrivals::fixed(per_second) };
         arrivals.next_nanos = arrivals.draw();
         arrivals
     }
@@ -52,7 +46,7 @@ impl Arrivals {
     /// If the rate is not a positive number.
     pub fn fixed(per_second: f64) -> Arrivals {
         assert!(per_second > 0.0 && per_second.is_finite(), "a rate is a positive number: {per_second}");
-        Arrivals { gap: Gap::Fixed, mean_gap_nanos: 1e9 / per_second, next_nanos: 0.0 }
+        Arrivals { random: None, mean_gap_nanos: 1e9 / per_second, next_nanos: 0.0 }
     }
 
     /// Share `number` (counted from 0) of a fixed rate that is split round-robin into `shares`.
@@ -61,17 +55,16 @@ impl Arrivals {
     ///
     /// If the rate is not a positive number, or `shares` is 0.
     pub(crate) fn fixed_share(per_second: f64, shares: usize, number: usize) -> Arrivals {
-        let mut arrivals = Arrivals::fixed(per_second / shares as f64);
-        arrivals.next_nanos = 1e9 / per_second * number as f64;
-        arrivals
+        Arrivals {
+            next_nanos: 1e9 / per_second * number as f64,
+            ..Arrivals::fixed(per_second / shares as f64)
+        }
     }
 
     fn draw(&mut self) -> f64 {
-        match &mut self.gap {
-            Gap::Fixed => self.mean_gap_nanos,
-            // 1 - u is in (0, 1], so its logarithm is finite.
-            Gap::Exponential(random) => -(1.0 - random.random::<f64>()).ln() * self.mean_gap_nanos,
-        }
+        let Some(random) = &mut self.random else { return self.mean_gap_nanos };
+        // 1 - u is in (0, 1], so its logarithm is finite.
+        -(1.0 - random.random::<f64>()).ln() * self.mean_gap_nanos
     }
 }
 

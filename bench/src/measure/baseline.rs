@@ -39,9 +39,7 @@ impl DiskBaseline {
     /// Creates a file of `bytes` in `dir` and fills it, as the WAL preallocates a segment.
     pub fn create(dir: &Path, bytes: u64, method: Method) -> Result<DiskBaseline> {
         let path = dir.join("floor");
-        let io = OsIo::new();
-        let failed = |error| Error::io("write", &path)(error);
-        let mut file = io.open(&path, Access::Create, method).map_err(failed)?;
+        let mut file = OsIo::new().open(&path, Access::Create, method).map_err(Error::io("write", &path))?;
         file.allocate(bytes).map_err(Error::io("allocate", &path))?;
         let chunk = AlignedBuffer::new(CHUNK_BYTES);
         for offset in (0..bytes).step_by(CHUNK_BYTES) {
@@ -65,12 +63,6 @@ impl DiskBaseline {
 
     /// Overwrites consecutive blocks for `duration`.
     pub fn probe(&mut self, duration: Duration, stop: &Stop) -> Result<Probe> {
-        let (latencies, took) = self.overwrite(duration, stop)?;
-        Ok(Probe::of(&latencies, took))
-    }
-
-    /// Like [`DiskBaseline::probe`], but returns all latencies and the elapsed time.
-    pub fn overwrite(&mut self, duration: Duration, stop: &Stop) -> Result<(Latencies, Duration)> {
         let mut latencies = Latencies::new();
         let begun = Instant::now();
         let mut last = begun;
@@ -81,7 +73,8 @@ impl DiskBaseline {
             latencies.record(now - last);
             last = now;
         }
-        Ok((latencies, last - begun))
+        let per_second = latencies.count() as f64 / (last - begun).as_secs_f64();
+        Ok(Probe { per_second, p50_us: latencies.micros(0.5), p99_us: latencies.micros(0.99) })
     }
 
     /// Overwrites the next block durably.
@@ -97,15 +90,6 @@ impl DiskBaseline {
 }
 
 impl Probe {
-    /// Summarizes the latencies of writes that took `took` in total.
-    pub fn of(latencies: &Latencies, took: Duration) -> Probe {
-        Probe {
-            per_second: latencies.count() as f64 / took.as_secs_f64(),
-            p50_us: latencies.micros(0.5),
-            p99_us: latencies.micros(0.99),
-        }
-    }
-
     /// Whether the rates differ by more than 30 %, which means that a measurement between the probes was disturbed.
     pub(crate) fn differs_from(&self, other: &Probe) -> bool {
         let ratio = self.per_second / other.per_second;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use super::mount::{Mount, upper_file_system};
 use crate::measure::public_text::public_path;
-use crate::measure::root::{DirLocation, entries, named_device, read_trimmed as read, read_trimmed};
+use crate::measure::root::{DirLocation, entries, named_device, read_trimmed as read};
 
 /// Bounds the descent, in case sysfs has a cycle.
 const MAX_DEPTH: usize = 8;
@@ -40,9 +40,13 @@ pub struct Disk {
     pub number: String,
 }
 
-/// A device's counters since boot, for all processes, from `/sys/block/*/stat`.
+/// The I/O of all processes on a device, from `/sys/block/*/stat`: since boot, or in a period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
+    /// Completed reads. The kernel may merge or split those of a program.
+    pub reads: u64,
+    /// Bytes read.
+    pub read_bytes: u64,
     /// Completed writes, including FUA writes.
     pub writes: u64,
     /// Bytes written.
@@ -55,11 +59,18 @@ impl Counts {
     /// The increase since `before`.
     #[must_use]
     pub fn since(self, before: Counts) -> Counts {
-        let flushes = self.flushes.zip(before.flushes);
+        self.combine(before, u64::saturating_sub)
+    }
+
+    /// Applies `with` to each pair of counters.
+    #[must_use]
+    pub fn combine(self, other: Counts, with: impl Fn(u64, u64) -> u64) -> Counts {
         Counts {
-            writes: self.writes.saturating_sub(before.writes),
-            written_bytes: self.written_bytes.saturating_sub(before.written_bytes),
-            flushes: flushes.map(|(after, before)| after.saturating_sub(before)),
+            reads: with(self.reads, other.reads),
+            read_bytes: with(self.read_bytes, other.read_bytes),
+            writes: with(self.writes, other.writes),
+            written_bytes: with(self.written_bytes, other.written_bytes),
+            flushes: self.flushes.zip(other.flushes).map(|(one, other)| with(one, other)),
         }
     }
 }
@@ -293,7 +304,8 @@ pub(crate) fn counts_of(device: &Path) -> Option<Counts> {
 fn parse(stat: &str) -> Option<Counts> {
     let numbers: Vec<Option<u64>> = stat.split_whitespace().map(|word| word.parse().ok()).collect();
     let number = |at: usize| numbers.get(at).copied().flatten();
-    Some(Counts { writes: number(4)?, written_bytes: number(6)? * SECTOR_BYTES, flushes: number(15) })
+    let (read_bytes, written_bytes) = (number(2)? * SECTOR_BYTES, number(6)? * SECTOR_BYTES);
+    Some(Counts { reads: number(0)?, read_bytes, writes: number(4)?, written_bytes, flushes: number(15) })
 }
 
 /// Where a file system keeps its journal. If it is on another device, synced metadata also depends on that device.
@@ -319,7 +331,7 @@ impl Journal {
 
     /// No mount option shows the device. jbd2 names an inner journal `sda1-8`, and an outer one after its device.
     fn of_ext4(root: &Path, name: &str) -> Journal {
-        let task = read_trimmed(&root.join(format!("sys/fs/ext4/{name}/journal_task")));
+        let task = read(&root.join(format!("sys/fs/ext4/{name}/journal_task")));
         let Some(task) = task.filter(|task| task != "<none>") else { return Journal::Inside };
         let entries = fs::read_dir(root.join("proc/fs/jbd2")).into_iter().flatten().flatten();
         let journals: Vec<_> =
@@ -330,7 +342,7 @@ impl Journal {
             return Journal::Inside;
         }
         // In a container, the thread is not visible. One candidate is enough there.
-        let thread = read_trimmed(&root.join(format!("proc/{task}/comm")));
+        let thread = read(&root.join(format!("proc/{task}/comm")));
         let of_thread = thread.as_deref().and_then(|thread| thread.strip_prefix("jbd2/"));
         let own = journals.iter().find(|journal| Some(journal.as_str()) == of_thread);
         let candidates = own.map_or(journals.as_slice(), std::slice::from_ref);
@@ -352,9 +364,10 @@ mod tests {
     #[test]
     fn parses_block_statistics() {
         let whole = "1 2 3 4 500 6 7 8 9 10 11 12 13 14 15 1600 17";
-        assert_eq!(parse(whole), Some(Counts { writes: 500, written_bytes: 3584, flushes: Some(1600) }));
+        let counts = Counts { reads: 1, read_bytes: 1536, writes: 500, written_bytes: 3584, flushes: None };
+        assert_eq!(parse(whole), Some(Counts { flushes: Some(1600), ..counts }));
         let old = "1 2 3 4 500 6 7 8 9 10 11";
-        assert_eq!(parse(old), Some(Counts { writes: 500, written_bytes: 3584, flushes: None }));
+        assert_eq!(parse(old), Some(counts));
         assert_eq!(parse("1 2 x"), None);
         assert!(is_path_of("nvme0c1n1", "nvme0n1"));
         for other in ["nvme0n1", "nvme1c1n1", "nvme0c1n2", "sda", "nvme"] {
@@ -424,7 +437,10 @@ mod tests {
         // The volume itself never counts flushes.
         assert_eq!(stack.write_cache(), WriteCache::Volatile);
         let before = stack.counts().unwrap();
-        assert_eq!(before[0], Counts { writes: 100, written_bytes: 4096, flushes: Some(50) });
+        assert_eq!(
+            before[0],
+            Counts { reads: 1, read_bytes: 1536, writes: 100, written_bytes: 4096, flushes: Some(50) }
+        );
         machine.stat("sdb", 103, 52);
         let since: Vec<_> =
             stack.counts().unwrap().into_iter().zip(before).map(|(now, then)| now.since(then)).collect();

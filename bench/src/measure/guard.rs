@@ -8,7 +8,6 @@ use base::files;
 use rustix::fs::Access;
 
 use crate::error::Result;
-use crate::measure::outputs::check_outputs;
 use crate::measure::space::{Reserve, SpaceGuard, SpaceNeed};
 use crate::measure::storage::Storage;
 use crate::measure::work_dir::usage;
@@ -71,9 +70,4 @@ pub fn check_space(dir: &Path, at_once: u64, remedy: &str) -> Result<()> {
 /// Like [`check_space`], for files that are created and removed during the run. `written` is their total.
 pub fn check_space_for_new_files(dir: &Path, at_once: u64, written: u64, remedy: &str) -> Result<()> {
     SpaceGuard::new(dir, Reserve::Small).check(SpaceNeed::new_files(at_once, written), remedy)
-}
-
-/// Checks that an output file is writable, so that a long measurement does not fail at its end.
-pub fn check_output(option: &str, path: &Path) -> Result<()> {
-    check_outputs([(option, Some(path))])
 }

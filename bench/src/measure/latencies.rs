@@ -61,6 +61,11 @@ impl Latencies {
         self.histogram.saturating_record_n(Latencies::nanos(latency), count);
     }
 
+    /// Records (nanoseconds, count) pairs.
+    pub(super) fn record_counts(&mut self, counts: impl IntoIterator<Item = (u64, u64)>) {
+        counts.into_iter().for_each(|(nanos, count)| self.record_many(Duration::from_nanos(nanos), count));
+    }
+
     /// The recorded value: at least one nanosecond, at most one hour.
     pub(crate) fn nanos(latency: Duration) -> u64 {
         u64::try_from(latency.as_nanos()).unwrap_or(MAX_NANOS).clamp(1, MAX_NANOS)
@@ -89,6 +94,11 @@ impl Latencies {
     /// [`Latencies::quantile`] in microseconds.
     pub fn micros(&self, share: f64) -> f64 {
         self.histogram.value_at_quantile(share) as f64 / 1e3
+    }
+
+    /// The latencies at these quantiles, as text with a unit.
+    pub fn texts<const N: usize>(&self, shares: [f64; N]) -> [String; N] {
+        shares.map(|share| super::units::micros(self.micros(share)))
     }
 
     /// The maximum.

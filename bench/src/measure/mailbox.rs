@@ -2,9 +2,11 @@
 //! raft driver. The receiver takes all items at once, and is woken only if it is parked.
 
 use std::mem;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::thread::{self, Thread};
 use std::time::Duration;
+
+use base::threads::lock;
 
 /// A queue with one receiving thread.
 #[derive(Debug, Default)]
@@ -15,8 +17,8 @@ pub struct Mailbox<T> {
 #[derive(Debug, Default)]
 struct State<T> {
     items: Vec<T>,
-    receiver: Option<Thread>,
-    parked: bool,
+    /// The receiver, while it waits.
+    parked: Option<Thread>,
     closed: bool,
 }
 
@@ -32,15 +34,6 @@ pub enum Received {
 }
 
 impl<T> Mailbox<T> {
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Makes the calling thread the receiver.
-    pub fn register_receiver(&self) {
-        self.lock().receiver = Some(thread::current());
-    }
-
     /// Moves `items` to the end of the queue.
     pub fn put(&self, items: &mut Vec<T>) {
         if items.is_empty() {
@@ -59,9 +52,9 @@ impl<T> Mailbox<T> {
 
     fn change(&self, change: impl FnOnce(&mut State<T>)) {
         let wake = {
-            let mut state = self.lock();
+            let mut state = lock(&self.state);
             change(&mut state);
-            if mem::take(&mut state.parked) { state.receiver.clone() } else { None }
+            state.parked.take()
         };
         if let Some(receiver) = wake {
             receiver.unpark();
@@ -73,8 +66,8 @@ impl<T> Mailbox<T> {
         into.clear();
         let mut waited = timeout.is_zero();
         loop {
-            let mut state = self.lock();
-            state.parked = false;
+            let mut state = lock(&self.state);
+            state.parked = None;
             if !state.items.is_empty() {
                 mem::swap(&mut state.items, into);
                 return Received::Some;
@@ -85,7 +78,7 @@ impl<T> Mailbox<T> {
             if waited {
                 return Received::Nothing;
             }
-            state.parked = true;
+            state.parked = Some(thread::current());
             drop(state);
             // A spurious wakeup ends the wait early. All callers loop.
             thread::park_timeout(timeout);
@@ -103,7 +96,6 @@ mod tests {
     #[test]
     fn delivers_in_order_and_then_reports_closed() {
         let mailbox = Mailbox::default();
-        mailbox.register_receiver();
         let mut received = Vec::new();
         assert_eq!(mailbox.take(&mut received, Duration::ZERO), Received::Nothing);
         mailbox.put(&mut vec![1, 2]);
@@ -118,7 +110,6 @@ mod tests {
         let (to, from) = (Mailbox::default(), Mailbox::default());
         thread::scope(|scope| {
             scope.spawn(|| {
-                to.register_receiver();
                 let mut items = Vec::new();
                 loop {
                     match to.take(&mut items, LONG) {
@@ -128,7 +119,6 @@ mod tests {
                 }
                 from.close();
             });
-            from.register_receiver();
             let (mut sent, mut received, mut items) = (0, 0, Vec::new());
             while received < 10_000 {
                 if sent == received {

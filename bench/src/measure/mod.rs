@@ -30,12 +30,11 @@ mod table;
 mod timeline;
 pub mod units;
 mod usage;
-mod wal_method;
 mod work_dir;
 
 pub use arrivals::Arrivals;
 pub use baseline::{DiskBaseline, Probe};
-pub use device_counter::{DeviceCounter, Traffic};
+pub use device_counter::DeviceCounter;
 pub use direct_io::{AlignedBuffer, BLOCK, DirectIo};
 pub use latencies::{Latencies, Summary, median};
 pub use machine::virtualization;
@@ -61,7 +60,6 @@ pub use timeline::Timeline;
 pub use units::{number_and_unit, parse_bytes, parse_duration, parse_duration_or_zero};
 pub(crate) use usage::value_name;
 pub use usage::{attach_negative_values, print_usage};
-pub use wal_method::WalMethod;
 pub use work_dir::{DirOwner, ScratchDir, WorkDir, free_bytes};
 
 pub use crate::error::{Error, Result};

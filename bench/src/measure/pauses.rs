@@ -5,11 +5,12 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use base::host::{Cgroups, CpuTicks};
+use base::threads::lock;
 use serde::{Deserialize, Serialize};
 
 use crate::measure::units::{micros, number, percent};
@@ -115,10 +116,6 @@ impl PauseMonitor {
     }
 }
 
-fn lock(history: &Mutex<History>) -> MutexGuard<'_, History> {
-    history.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[derive(Debug)]
 struct History {
     /// When the thread should wake up next.
@@ -132,13 +129,8 @@ struct History {
 
 impl History {
     fn new(now: Instant) -> History {
-        History {
-            due: now,
-            recent: VecDeque::new(),
-            count: 0,
-            total: Duration::ZERO,
-            longest: Duration::ZERO,
-        }
+        let (recent, count, total, longest) = Default::default();
+        History { due: now, recent, count, total, longest }
     }
 
     fn on_wake_up(&mut self, now: Instant) {

@@ -60,7 +60,7 @@ impl Progress {
     /// Like [`Progress::update_text`], with the latencies so far as the text.
     pub fn update_live(&mut self, share: f64, seen: &Latencies) {
         self.update_text(share, || {
-            let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| units::micros(seen.micros(share)));
+            let [p50, p99, max] = seen.texts([0.5, 0.99, 1.0]);
             format!("{} done, p50 {p50}, p99 {p99}, max {max}", units::number(seen.count() as f64))
         });
     }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, io, panic, thread};
 
 use base::host::{self, Status};
+use base::threads::lock;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::error::{Error, Result};
@@ -127,10 +128,6 @@ const QUICK_ATTEMPTS: usize = 100;
 /// The later attempts pause, because NFS and FUSE close a file in the background.
 const MAX_ATTEMPTS: usize = 200;
 const RETRY_PAUSE: Duration = Duration::from_millis(3);
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 #[cfg(test)]
 mod tests {

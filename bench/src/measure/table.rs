@@ -73,6 +73,13 @@ impl Table {
         Table::new(names.into_iter().zip(aligns))
     }
 
+    /// Appends a column that is aligned left, such as a verdict. The table must have no rows yet.
+    #[must_use]
+    pub fn with_label(mut self, name: &str) -> Table {
+        self.columns.push((name.to_owned(), Align::Left));
+        self
+    }
+
     /// Appends a row. Missing cells are empty.
     ///
     /// # Panics

@@ -1,12 +1,10 @@
 //! Latency histograms per time interval. A single histogram would hide when a latency occurred.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::time::Duration;
 
 use prost::encoding::{decode_varint, encode_varint};
-use serde::de::{SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::measure::latencies::Latencies;
 
@@ -17,7 +15,8 @@ const MAX_DENSE_INTERVALS: usize = 4;
 ///
 /// A dense histogram takes 250 KB, so only the newest intervals have one. Older intervals store only their non-empty
 /// buckets, in two or three bytes each.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(into = "Serialized", try_from = "Serialized")]
 pub struct Timeline {
     interval: Duration,
     total: Latencies,
@@ -78,9 +77,7 @@ impl Timeline {
         for index in 0..other.len() {
             let counts = other.counts(index);
             match index.checked_sub(self.closed.len()) {
-                Some(open) => counts.into_iter().for_each(|(nanos, count)| {
-                    self.open[open].record_many(Duration::from_nanos(nanos), count)
-                }),
+                Some(open) => self.open[open].record_counts(counts),
                 None => self.closed[index].merge(counts),
             }
         }
@@ -108,13 +105,7 @@ impl Timeline {
 
     /// The histogram of each interval from the start, including empty ones.
     pub fn intervals(&self) -> impl Iterator<Item = Latencies> + '_ {
-        (0..self.len()).map(|index| {
-            let mut latencies = Latencies::new();
-            for (nanos, count) in self.counts(index) {
-                latencies.record_many(Duration::from_nanos(nanos), count);
-            }
-            latencies
-        })
+        (0..self.len()).map(|index| Buckets::of(self.counts(index)).into())
     }
 
     /// The (nanoseconds, count) pairs of one interval, in ascending order. Empty if the interval does not exist.
@@ -157,86 +148,54 @@ impl PartialEq for Timeline {
     }
 }
 
-#[derive(Serialize)]
-struct Serialized<'t> {
+/// The JSON form. Only one interval at a time becomes a dense histogram, because those of a day would take gigabytes.
+#[derive(Serialize, Deserialize)]
+struct Serialized {
     interval_seconds: f64,
-    intervals: Intervals<'t>,
+    intervals: Vec<Buckets>,
 }
 
-/// Serializes one dense histogram at a time, because those of a whole day would take gigabytes.
-struct Intervals<'t>(&'t Timeline);
-
-impl Serialize for Intervals<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.intervals())
+impl From<Timeline> for Serialized {
+    fn from(Timeline { interval, mut closed, open, .. }: Timeline) -> Serialized {
+        closed.extend(open.into_iter().map(Buckets::from));
+        Serialized { interval_seconds: interval.as_secs_f64(), intervals: closed }
     }
 }
 
-impl Serialize for Timeline {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Serialized { interval_seconds: self.interval.as_secs_f64(), intervals: Intervals(self) }
-            .serialize(serializer)
-    }
-}
+impl TryFrom<Serialized> for Timeline {
+    type Error = &'static str;
 
-#[derive(Deserialize)]
-struct Deserialized {
-    interval_seconds: f64,
-    intervals: ReadIntervals,
-}
-
-/// Deserialized intervals. Each one is compacted as soon as it is read.
-#[derive(Default)]
-struct ReadIntervals {
-    total: Latencies,
-    closed: Vec<Buckets>,
-}
-
-impl<'de> Deserialize<'de> for ReadIntervals {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ReadIntervals, D::Error> {
-        struct OneByOne;
-
-        impl<'de> Visitor<'de> for OneByOne {
-            type Value = ReadIntervals;
-
-            fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-                formatter.write_str("a list of histograms")
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<ReadIntervals, A::Error> {
-                let mut read = ReadIntervals::default();
-                while let Some(latencies) = list.next_element::<Latencies>()? {
-                    read.total.merge(&latencies);
-                    read.closed.push(Buckets::of(counts_of(&latencies)));
-                }
-                Ok(read)
-            }
-        }
-
-        deserializer.deserialize_seq(OneByOne)
-    }
-}
-
-impl<'de> Deserialize<'de> for Timeline {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Timeline, D::Error> {
-        let Deserialized { interval_seconds, intervals } = Deserialized::deserialize(deserializer)?;
-        let interval = Duration::try_from_secs_f64(interval_seconds)
-            .ok()
-            .filter(|interval| !interval.is_zero())
-            .ok_or_else(|| serde::de::Error::custom("interval_seconds is not a valid duration"))?;
-        let ReadIntervals { total, closed } = intervals;
-        Ok(Timeline { total, closed, ..Timeline::by(interval) })
+    fn try_from(Serialized { interval_seconds, intervals }: Serialized) -> Result<Timeline, &'static str> {
+        let interval = Duration::try_from_secs_f64(interval_seconds).ok().filter(|time| !time.is_zero());
+        let mut timeline = Timeline::by(interval.ok_or("interval_seconds is not a valid duration")?);
+        timeline.total.record_counts(intervals.iter().flat_map(Buckets::iter));
+        Ok(Timeline { closed: intervals, ..timeline })
     }
 }
 
 /// A compact histogram for closed intervals: (value delta, count) pairs in ascending order of value, encoded as LEB128.
 /// Size matters, because one second on a busy disk has about 1,000 distinct values and a run may last a day.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Buckets(Box<[u8]>);
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(into = "Latencies", from = "Latencies")]
+struct Buckets(Box<[u8]>);
+
+impl From<Latencies> for Buckets {
+    fn from(latencies: Latencies) -> Buckets {
+        Buckets::of(counts_of(&latencies))
+    }
+}
+
+impl From<Buckets> for Latencies {
+    fn from(buckets: Buckets) -> Latencies {
+        let mut latencies = Latencies::new();
+        latencies.record_counts(buckets.iter());
+        latencies
+    }
+}
 
 impl Buckets {
     /// The values must be strictly ascending.
-    pub(crate) fn of(pairs: impl IntoIterator<Item = (u64, u64)>) -> Buckets {
+    fn of(pairs: impl IntoIterator<Item = (u64, u64)>) -> Buckets {
         let (mut bytes, mut last) = (Vec::new(), 0);
         for (value, count) in pairs {
             debug_assert!(value > last || bytes.is_empty(), "{value} after {last}");
@@ -248,7 +207,7 @@ impl Buckets {
     }
 
     /// Yields (value, count).
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
+    fn iter(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         let (mut rest, mut last) = (&*self.0, 0);
         std::iter::from_fn(move || {
             if rest.is_empty() {
@@ -261,7 +220,7 @@ impl Buckets {
     }
 
     /// Adds pairs, which must also be in ascending order.
-    pub(crate) fn merge(&mut self, more: impl IntoIterator<Item = (u64, u64)>) {
+    fn merge(&mut self, more: impl IntoIterator<Item = (u64, u64)>) {
         let (own, mut more) = (self.iter().collect::<Vec<_>>(), more.into_iter().peekable());
         let mut merged = Vec::with_capacity(own.len());
         for (value, count) in own {

@@ -7,13 +7,7 @@ pub fn number(value: f64) -> String {
     let size = value.abs();
     if size >= 100.0 {
         let digits = format!("{size:.0}");
-        let mut text = String::new();
-        for (index, digit) in digits.chars().enumerate() {
-            if index > 0 && (digits.len() - index).is_multiple_of(3) {
-                text.push(',');
-            }
-            text.push(digit);
-        }
+        let text = Vec::from_iter(digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy)).join(",");
         return if value < 0.0 { format!("-{text}") } else { text };
     }
     let decimals = match size {
@@ -64,15 +58,10 @@ pub fn seconds(value: f64) -> String {
 
 /// A size in binary units: `512 B`, `8 KiB`, `1.5 GiB`.
 pub fn bytes(value: u64) -> String {
-    let mut size = value as f64;
-    let mut units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"].into_iter().peekable();
-    while let Some(unit) = units.next() {
-        if size < 1023.5 || units.peek().is_none() {
-            return format!("{} {unit}", number(size));
-        }
-        size /= 1024.0;
-    }
-    unreachable!("the last unit always returns")
+    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+    let size = |power: usize| value as f64 / (1_u64 << (10 * power)) as f64;
+    let power = (0..UNITS.len()).find(|power| size(*power) < 1023.5).unwrap_or(UNITS.len() - 1);
+    format!("{} {}", number(size(power)), UNITS[power])
 }
 
 /// A fraction as a percentage: `12 %`.

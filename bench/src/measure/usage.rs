@@ -8,7 +8,7 @@ use clap::error::ErrorKind;
 
 /// Prints clap's help or version, or a usage error as one line. `arguments` are those after the program's name.
 pub fn print_usage(program: &clap::Command, error: &clap::Error, arguments: &[OsString]) -> ExitCode {
-    let command = command_of(program, arguments.iter().map(|word| word.to_string_lossy().into_owned()));
+    let command = command_of(program, arguments);
     let Some(line) = usage_error(program.get_name(), &command, error) else {
         let _ = error.print();
         return ExitCode::SUCCESS;
@@ -55,19 +55,10 @@ pub fn attach_negative_values(words: impl IntoIterator<Item = OsString>) -> Vec<
 }
 
 /// The subcommand that `arguments` select, with the binary's name: `prog sub`.
-fn command_of(command: &clap::Command, arguments: impl IntoIterator<Item = String>) -> String {
-    let (mut command, mut name) = (command, command.get_name().to_owned());
-    for argument in arguments {
-        match command.find_subcommand(&argument) {
-            Some(sub) => {
-                name.push(' ');
-                name.push_str(sub.get_name());
-                command = sub;
-            }
-            None => break,
-        }
-    }
-    name
+fn command_of(program: &clap::Command, arguments: &[OsString]) -> String {
+    let mut arguments = arguments.iter();
+    let path = std::iter::successors(Some(program), |command| command.find_subcommand(arguments.next()?));
+    Vec::from_iter(path.map(clap::Command::get_name)).join(" ")
 }
 
 #[cfg(test)]
@@ -87,7 +78,8 @@ mod tests {
     #[test]
     fn finds_the_subcommand_for_the_help_hint() {
         let command = Command::new("prog").subcommand(Command::new("sub").subcommand(Command::new("below")));
-        let of = |arguments: &[&str]| command_of(&command, arguments.iter().map(|one| (*one).to_owned()));
+        let of =
+            |arguments: &[&str]| command_of(&command, &Vec::from_iter(arguments.iter().map(OsString::from)));
         assert_eq!(of(&[]), "prog");
         assert_eq!(of(&["sbu", "below"]), "prog");
         assert_eq!(of(&["sub", "--first", "below"]), "prog sub");

@@ -54,28 +54,17 @@ impl WorkDir {
         if path.symlink_metadata().is_ok() {
             remove_leftover(&path, owner)?;
         }
-        fs::create_dir(&path).map_err(|error| usage(parent, &format!("cannot be written to: {error}")))?;
-        let mark = path.join(MARKER_FILE);
-        let made = File::create_new(&mark).and_then(|mut file| {
+        let unwritable = |error: io::Error| usage(parent, &format!("cannot be written to: {error}"));
+        fs::create_dir(&path).map_err(unwritable)?;
+        let made = File::create_new(path.join(MARKER_FILE)).and_then(|mut file| {
             writeln!(file, "Everything in here is removed when {} ends.", owner.program)?;
             lock(&file)?;
             Ok(file)
         });
-        match made {
-            Ok(file) => {
-                let all = path.clone();
-                Ok(WorkDir {
-                    path,
-                    mark: Some(file),
-                    _cleanup: PanicCleanup::new(move || drop(remove_with_retries(&all))),
-                })
-            }
-            Err(error) => {
-                // The directory was just created and contains at most the marker.
-                let _ = fs::remove_dir_all(&path);
-                Err(usage(parent, &format!("cannot be written to: {error}")))
-            }
-        }
+        // After a failure, the directory was just created and contains at most the marker.
+        let mark = Some(made.inspect_err(|_| _ = fs::remove_dir_all(&path)).map_err(unwritable)?);
+        let all = path.clone();
+        Ok(WorkDir { path, mark, _cleanup: PanicCleanup::new(move || drop(remove_with_retries(&all))) })
     }
 
     /// The path of the directory.

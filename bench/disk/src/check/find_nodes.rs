@@ -84,9 +84,9 @@ impl Finder {
         let mut session = Session::begin(self, &work, &clock)?;
         let mut found: [Vec<Outcome>; 2] = Default::default();
         for number in 0..self.searches() {
-            let [graven, etcd] = session.search(number, stalls)?;
-            found[Program::Graven as usize].push(graven);
-            found[Program::Etcd as usize].push(etcd);
+            for (found, outcome) in found.iter_mut().zip(session.search(number, stalls)?) {
+                found.push(outcome);
+            }
             if session.is_never_fit(stalls) {
                 break;
             }
@@ -176,14 +176,9 @@ impl<'a> Session<'a> {
             let units = if confirms { CONFIRMATION_UNITS } else { 1 };
             let seconds = self.finder.unit() * units as f64;
             let verb = if confirms { "confirming" } else { "trying" };
-            let stage = format!(
-                "search {} of {}, {}, step {}: {verb} {}",
-                number + 1,
-                self.finder.searches(),
-                program.name(),
-                steps.len() + 1,
-                counted(nodes as usize, "node")
-            );
+            let search = format!("search {} of {}, {}", number + 1, self.finder.searches(), program.name());
+            let stage =
+                format!("{search}, step {}: {verb} {}", steps.len() + 1, counted(nodes as usize, "node"));
             let (clock, plan) = (self.clock, self.finder.plan(nodes, units, self.method));
             *last = clock
                 .with_progress(&stage, seconds, || self.step(&plan, program, *seed, steps.len(), seconds))?;
@@ -218,7 +213,7 @@ impl<'a> Session<'a> {
         let mut turns = [Vec::new(), Vec::new()];
         turns[program as usize].push(turn);
         self.clock.stop.check()?;
-        Ok(run.finish(from, &self.disk, summarize(&Burst::default(), &turns, self.disk.credit_ended)))
+        Ok(run.finish(from, summarize(&Burst::default(), &turns, self.disk.clone())))
     }
 
     fn use_up_credit(&mut self, run: &Run<'_>, seconds: f64) -> io::Result<()> {

@@ -58,6 +58,10 @@ pub(super) struct Burst {
 }
 
 impl Burst {
+    fn spans(&self) -> impl Iterator<Item = Span> {
+        self.syncs.iter().chain(&self.puts).copied()
+    }
+
     /// The rate of the last writes.
     pub(super) fn bytes_per_second(&self) -> Option<f64> {
         let bytes = self.syncs.last()?.bytes / COMPRESSION * MAX_WRITES_IN_FLIGHT;
@@ -106,21 +110,12 @@ pub(super) fn quantile_us<'a>(spans: impl IntoIterator<Item = &'a Span>, share: 
     all.get(((all.len() as f64 * share).ceil() as usize).saturating_sub(1)).copied().unwrap_or(0.0)
 }
 
-/// `turns` has those of Graven and those of etcd.
-pub(super) fn summarize(burst: &Burst, turns: &[Vec<Turn>; 2], credit_ended: bool) -> Measurement {
-    let burst_us = burst
-        .syncs
-        .rchunks_exact(BURST_WINDOW)
-        .map(|syncs| quantile_us(syncs, 0.5))
-        .fold(quantile_us(&burst.syncs, 0.5), f64::max);
+/// Adds the figures of a load to what is known about the `disk`. `turns` has those of Graven and those of etcd.
+pub(super) fn summarize(burst: &Burst, turns: &[Vec<Turn>; 2], disk: Measurement) -> Measurement {
+    let levels_us = burst.syncs.rchunks_exact(BURST_WINDOW).map(|syncs| quantile_us(syncs, 0.5));
+    let burst_us = levels_us.fold(quantile_us(&burst.syncs, 0.5), f64::max);
     let limit_us = |usual_us: f64| MIN_STALL_US.max(usual_us * MIN_STALL_RATIO);
-    let mut stalls: Vec<Span> = burst
-        .syncs
-        .iter()
-        .chain(&burst.puts)
-        .filter(|sync| sync.micros() >= limit_us(burst_us))
-        .copied()
-        .collect();
+    let mut stalls = Vec::from_iter(burst.spans().filter(|span| span.micros() >= limit_us(burst_us)));
     for turns in turns {
         // A stall can fill a whole turn, and is then its median.
         let medians = turns.iter().flat_map(|turn| [&turn.syncs, &turn.puts]).filter(|spans| spans.len() > 2);
@@ -141,20 +136,12 @@ pub(super) fn summarize(burst: &Burst, turns: &[Vec<Turn>; 2], credit_ended: boo
     }
     let [mut graven, mut etcd] =
         Program::ALL.map(|program| figures(program, &turns[program as usize], &stalls));
-    let has_slowed = credit_ended || graven.earlier_sync_us.or(etcd.earlier_sync_us).is_some();
+    let has_slowed = disk.credit_ended || graven.earlier_sync_us.or(etcd.earlier_sync_us).is_some();
     [graven.put_us, etcd.put_us] = turns.each_ref().map(|turns| put_us(turns, &stalls, has_slowed));
     let rare_stalls_us = stalls.iter().map(Span::micros).collect();
-    [graven.slowdown_p99_us, etcd.slowdown_p99_us] = slowdown_p99_us(burst, turns, &stalls, credit_ended);
-    let timeline = timeline(burst, turns);
-    Measurement {
-        graven,
-        etcd,
-        longest_stall_us,
-        rare_stalls_us,
-        credit_ended,
-        timeline,
-        ..Measurement::default()
-    }
+    [graven.slowdown_p99_us, etcd.slowdown_p99_us] =
+        slowdown_p99_us(burst, turns, &stalls, disk.credit_ended);
+    Measurement { graven, etcd, longest_stall_us, rare_stalls_us, timeline: timeline(burst, turns), ..disk }
 }
 
 fn timeline(burst: &Burst, turns: &[Vec<Turn>; 2]) -> LongestWaits {
@@ -162,7 +149,7 @@ fn timeline(burst: &Burst, turns: &[Vec<Turn>; 2]) -> LongestWaits {
     let interval_seconds = (end / TIMELINE_INTERVALS * 20.0).ceil() / 20.0;
     let mut timeline = LongestWaits { interval_seconds, ..LongestWaits::default() };
     let mut record = |kind, span: Span| timeline.record(kind, span.from..span.to, span.micros());
-    burst.syncs.iter().chain(&burst.puts).for_each(|span| record("burst", *span));
+    burst.spans().for_each(|span| record("burst", span));
     for program in Program::ALL {
         for turn in &turns[program as usize] {
             let spans = turn.puts.iter().copied().chain(turn.responses(program));
@@ -200,6 +187,7 @@ fn figures(program: Program, turns: &[Turn], stalls: &[Span]) -> Figures {
     };
     let per_second =
         |bytes: u64| (bytes as f64 / lasting.iter().map(|turn| turn.seconds).sum::<f64>()).round();
+    let device_bytes: Option<u64> = lasting.iter().map(|turn| turn.device_bytes).sum();
     Figures {
         writes: all.len(),
         p99_us: p99_us(0.0),
@@ -210,11 +198,7 @@ fn figures(program: Program, turns: &[Turn], stalls: &[Span]) -> Figures {
         earlier_sync_us: (slow > 0).then_some(first_us),
         commit_p99_us: quantile_us(lasting.iter().flat_map(|turn| &turn.commits), 0.99),
         bytes_per_second: per_second(lasting.iter().map(|turn| turn.bytes).sum()),
-        device_bytes_per_second: lasting
-            .iter()
-            .map(|turn| turn.device_bytes)
-            .sum::<Option<u64>>()
-            .map(per_second),
+        device_bytes_per_second: device_bytes.map(per_second),
         ..Figures::default()
     }
 }
@@ -373,6 +357,10 @@ mod tests {
     }
 
     /// Each turn has 50 writes, a second apart, with a constant latency in milliseconds.
+    fn summarize(burst: &Burst, turns: &[Vec<Turn>; 2], credit_ended: bool) -> Measurement {
+        super::summarize(burst, turns, Measurement { credit_ended, ..Measurement::default() })
+    }
+
     fn turns(latencies: [f64; 4]) -> [Vec<Turn>; 2] {
         [0, 50].map(|offset| {
             let turn = |(round, ms)| {

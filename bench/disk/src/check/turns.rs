@@ -15,8 +15,7 @@ use bench::measure::disks::DeviceStack;
 use bench::measure::{Arrivals, BLOCK, Error, PauseMonitor, Result, Stop, Storage, WorkDir, read_trimmed};
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
-use super::load::{COMMIT_INTERVAL, Clock, WriteSlots};
-use super::load::{Files, SEGMENT_BYTES};
+use super::load::{COMMIT_INTERVAL, Clock, Files, SEGMENT_BYTES, WriteSlots};
 use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
@@ -133,26 +132,20 @@ impl Plan {
     fn run(&self, dir: &Path, clock: &Clock<'_>) -> Result<Measurement> {
         let (stop, time) = (clock.stop, self.time.as_secs_f64());
         let (method, mut disk) = self.probe(dir, stop)?;
-        let probes_until = clock.now();
+        let failed = || Error::io("write in", dir);
+        disk.probes_until = clock.now();
         let run = self.prepare(dir, method, clock)?;
         let (began, burst_writes) = (clock.now(), (BURST_WRITES * time) as usize);
         // Without this put, slow syncs that end with a short burst would look like a limit on the bytes.
-        let puts = run.single_put().map_err(Error::io("write in", dir))?;
-        let mut burst = Burst { puts, ..Burst::default() };
-        run.burst(&mut burst, burst_writes, time * BURST_END).map_err(Error::io("write in", dir))?;
-        let credit_ended = has_credit_ended(&burst.syncs);
+        let mut burst = Burst { puts: run.single_put().map_err(failed())?, ..Burst::default() };
+        run.burst(&mut burst, burst_writes, time * BURST_END).map_err(failed())?;
+        disk.credit_ended = has_credit_ended(&burst.syncs);
         if burst.syncs.is_empty() {
             // Even after a slow preparation there must be a rate, which tells a large write from a stall.
-            burst.syncs = run
-                .files
-                .graven_log(MAX_WRITES_IN_FLIGHT)
-                .and_then(|writers| {
-                    clock.closed_loop(writers, BURST_BYTES, MAX_WRITES_IN_FLIGHT, f64::INFINITY)
-                })
-                .map_err(Error::io("write in", dir))?;
+            burst.syncs = run.large_writes(MAX_WRITES_IN_FLIGHT, f64::INFINITY).map_err(failed())?;
         }
         disk.burst_bytes_per_second = burst.bytes_per_second();
-        let spare_writes = if credit_ended { burst_writes - burst.syncs.len() } else { 0 };
+        let spare_writes = if disk.credit_ended { burst_writes - burst.syncs.len() } else { 0 };
         let mut turns = [Vec::new(), Vec::new()];
         for (number, length) in TURNS.iter().enumerate() {
             stop.check()?;
@@ -160,17 +153,16 @@ impl Plan {
             if program == Program::Etcd {
                 // Graven needs less than etcd, so the disk may have regained credit.
                 let end = (clock.now() + time / 100.0).min(time * END);
-                run.burst(&mut burst, 2 * spare_writes / TURNS.len(), end)
-                    .map_err(Error::io("write in", dir))?;
+                run.burst(&mut burst, 2 * spare_writes / TURNS.len(), end).map_err(failed())?;
             }
             let length = (time * END - clock.now()) * length / TURNS[number..].iter().sum::<f64>();
             let checkpoint =
                 (number == CHECKPOINT_TURN).then_some(Checkpoint::Turns(CHECKPOINT_TURN / 2 + 1));
             let turn = run.turn(program, number, checkpoint, length.max(time / 100.0));
-            turns[program as usize].push(turn.map_err(Error::io("write in", dir))?);
+            turns[program as usize].push(turn.map_err(failed())?);
         }
         stop.check()?;
-        Ok(run.finish(began, &disk, Measurement { probes_until, ..summarize(&burst, &turns, credit_ended) }))
+        Ok(run.finish(began, summarize(&burst, &turns, disk)))
     }
 }
 
@@ -207,21 +199,14 @@ pub(super) struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Joins what the probes found about the `disk` with the `summary` of a load that began at `load_from`.
-    pub(super) fn finish(self, load_from: f64, disk: &Measurement, summary: Measurement) -> Measurement {
+    /// Adds the conditions of a load that began at `load_from` to its `summary`.
+    pub(super) fn finish(self, load_from: f64, summary: Measurement) -> Measurement {
         Measurement {
             nodes: self.nodes,
             writes_per_second: self.model.iter().map(|(rate, _)| rate).sum(),
             load_from,
             seconds: self.clock.now() - load_from,
-            lost_writes: disk.lost_writes.clone(),
-            in_memory: disk.in_memory,
-            lacks_journal: disk.lacks_journal,
-            unknown_durability: disk.unknown_durability.clone(),
-            syncs_doubted: disk.syncs_doubted,
-            refused_call: disk.refused_call.clone(),
             reached_io_limit: self.io_limits.reached(),
-            burst_bytes_per_second: disk.burst_bytes_per_second,
             neighbors: self.neighbors.finish(),
             pauses: self.clock.pauses.pauses(),
             ..summary
@@ -230,16 +215,17 @@ impl Run<'_> {
 
     /// Adds at most `writes` to `burst`.
     pub(super) fn burst(&self, burst: &mut Burst, mut writes: usize, end: f64) -> io::Result<()> {
-        let Run { clock, files, .. } = self;
-        while writes > 0 && clock.is_before(end) {
-            let writers = files.graven_log(MAX_WRITES_IN_FLIGHT)?;
-            let slice =
-                clock.closed_loop(writers, BURST_BYTES, writes, end.min(clock.now() + BURST_SLICE))?;
+        while writes > 0 && self.clock.is_before(end) {
+            let slice = self.large_writes(writes, end.min(self.clock.now() + BURST_SLICE))?;
             writes -= slice.len();
             burst.syncs.extend(slice);
             burst.puts.extend(self.single_put()?);
         }
         Ok(())
+    }
+
+    fn large_writes(&self, count: usize, end: f64) -> io::Result<Vec<Span>> {
+        self.clock.closed_loop(self.files.graven_log(MAX_WRITES_IN_FLIGHT)?, BURST_BYTES, count, end)
     }
 
     fn single_put(&self) -> io::Result<Vec<Span>> {

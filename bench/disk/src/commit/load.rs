@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bench::measure::{
-    Arrivals, Error, Latencies, Mailbox, Progress, Received, Result, ScratchDir, Stop, Timeline, WalMethod,
+    Arrivals, Error, Latencies, Mailbox, Progress, Received, Result, ScratchDir, Stop, Timeline,
 };
 use bytes::{BufMut, BytesMut};
 use wal::{Entry, HardState, Metadata, Method, OsIo, Position, Wal};
 
-use super::RECORD_BYTES;
-use super::series::{CpuWait, Series};
+use super::series::Series;
+use super::{Point, RECORD_BYTES};
 use crate::phase::Cost;
-use crate::runner::{Runner, scramble, sync_file_system};
+use crate::runner::{Runner, noise, sync_file_system};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Load {
@@ -21,20 +21,6 @@ pub(crate) enum Load {
     Writers(usize),
     /// Open loop: records arrive at random times at this rate.
     PerSecond(f64),
-}
-
-pub(crate) struct LoadResult {
-    /// Records offered per second. In a closed loop this equals `achieved`.
-    pub(crate) offered: f64,
-    /// Records made durable per second. An open loop counts those durable within [`grace`] of the last arrival.
-    pub(crate) achieved: f64,
-    /// Record latency from the intended start. Records that never completed count with the time that they waited.
-    pub(crate) latency: Latencies,
-    /// The same latencies, grouped by the second of the intended start.
-    pub(crate) timeline: Timeline,
-    pub(crate) sync: Latencies,
-    pub(crate) syncs: u64,
-    pub(crate) bytes: u64,
 }
 
 /// The observations of the writer thread.
@@ -130,30 +116,19 @@ impl TestLog {
             Wal::create_with_first_fill(dir.path(), io, metadata, Position::default(), options, all_zeros)?;
         // Wait for preallocation, which is not part of the measurement.
         log.await_segment()?;
-        let mut noise = vec![0; NOISE_BYTES];
-        scramble(&mut noise, 1);
-        let series = Series::new(started);
+        let (noise, series) = (noise(NOISE_BYTES), Series::new(started));
         Ok(TestLog { log, index: 0, unreleased: 0, noise, cursor: 0, series, dir })
     }
 
     /// The sync method in use, with the reason if it is a fallback.
     pub(crate) fn method(&self) -> String {
         let chosen = self.log.stats().chosen;
-        let name = WalMethod::from(chosen.method).name();
-        match chosen.refused {
-            Some(why) => format!("{name} ({why})"),
-            None => name,
-        }
-    }
-
-    /// The total bytes written and the number of durable writes.
-    fn written(&self) -> (u64, u64) {
-        let stats = self.log.stats();
-        (stats.bytes, stats.syncs)
+        let name = chosen.method.name();
+        chosen.refused.map_or_else(|| name.to_owned(), |why| format!("{name} ({why})"))
     }
 
     /// Commits `records` records with one durable write and returns its latency, unless a pause distorted it.
-    fn commit(&mut self, records: usize, cpu_wait: &mut CpuWait) -> Result<Option<Duration>> {
+    fn commit(&mut self, records: usize) -> Result<Option<Duration>> {
         let entry = Entry { index: self.index + 1, term: 1, kind: 0, data: self.records(records) };
         let hard_state = HardState { term: 1, vote: 1, commit: self.index };
         let bytes = entry.data.len() as u64;
@@ -162,7 +137,7 @@ impl TestLog {
         self.log.append(&wal::Batch { entries, hard_state: Some(hard_state) }).map_err(failed)?;
         let took = began.elapsed();
         self.index += 1;
-        let is_valid = self.series.record(began, took, bytes, cpu_wait);
+        let is_valid = self.series.record(began, took, bytes);
         self.unreleased += bytes;
         if self.unreleased >= RELEASE_BYTES {
             self.unreleased = 0;
@@ -190,23 +165,21 @@ impl TestLog {
         data.freeze()
     }
 
-    /// Runs the load for `time`, or until it reaches the write limit for that time.
+    /// Runs the load for `time`, or until it reaches the write limit for that time. Also returns the latencies of
+    /// the records by the second of their intended start.
     pub(crate) fn run_load(
         &mut self,
         load: Load,
         time: Duration,
         stop: &Stop,
         progress: &mut Progress,
-    ) -> Result<LoadResult> {
+    ) -> Result<(Point, Timeline)> {
         let (requests, completions) = (Mailbox::default(), Mailbox::default());
-        requests.register_receiver();
-        self.series.resume();
-        let (bytes, syncs) = self.written();
+        let before = self.log.stats();
         let mut sync = Latencies::new();
         let writers = || {
             // Keep the kernel from coalescing timers, which would delay arrivals.
             let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
-            completions.register_receiver();
             let mut log = CommitThread { requests: &requests, completions: &completions };
             let observed = match load {
                 Load::Writers(count) => closed_loop(count, time, &mut log),
@@ -223,24 +196,18 @@ impl TestLog {
         })?;
         committed?;
         self.series.pause();
-        let (bytes_after, syncs_after) = self.written();
-        let syncs = syncs_after - syncs;
-        let (offered, achieved) = match load {
-            Load::Writers(_) => {
-                let achieved = observed.completed as f64 / observed.took.as_secs_f64().max(1e-9);
-                (achieved, achieved)
+        let (writers, offered, achieved) = match load {
+            Load::Writers(count) => {
+                (Some(count), None, observed.completed as f64 / observed.took.as_secs_f64().max(1e-9))
             }
-            Load::PerSecond(rate) => observed.rates(rate, time, grace(&sync)),
+            Load::PerSecond(rate) => {
+                let (offered, achieved) = observed.rates(rate, time, grace(&sync));
+                (None, Some(offered), achieved)
+            }
         };
-        Ok(LoadResult {
-            offered,
-            achieved,
-            latency: observed.timeline.total().clone(),
-            timeline: observed.timeline,
-            sync,
-            syncs,
-            bytes: bytes_after - bytes,
-        })
+        let (after, latency) = (self.log.stats(), observed.timeline.total().clone());
+        let (syncs, bytes) = (after.syncs - before.syncs, after.bytes - before.bytes);
+        Ok((Point { writers, offered, achieved, latency, sync, syncs, bytes }, observed.timeline))
     }
 
     /// The loop of the commit thread. It runs until the writers close their mailbox.
@@ -252,19 +219,19 @@ impl TestLog {
         (requests, completions): (&Mailbox<Duration>, &Mailbox<Duration>),
         sync: &mut Latencies,
     ) -> Result<()> {
-        let (started, allowed) = (Instant::now(), (time.as_secs_f64() * MAX_BYTES_PER_SECOND as f64) as u64);
-        let first = self.written().0;
+        let (started, allowed) = (Instant::now(), load_cost(time).written);
+        self.series.resume();
+        let first = self.log.stats().bytes;
         let mut reported_at = started;
-        let mut cpu_wait = CpuWait::of_this_thread();
         let (mut batch, mut done) = (Vec::new(), Vec::new());
         loop {
             let received = requests.take(&mut batch, POLL_INTERVAL);
             stop.check()?;
-            if received == Received::Closed || self.written().0 - first > allowed {
+            if received == Received::Closed || self.log.stats().bytes - first > allowed {
                 return Ok(());
             }
             for chunk in batch.chunks(MAX_BATCH_RECORDS) {
-                if let Some(took) = self.commit(chunk.len(), &mut cpu_wait)? {
+                if let Some(took) = self.commit(chunk.len())? {
                     sync.record(took);
                 }
                 done.extend_from_slice(chunk);

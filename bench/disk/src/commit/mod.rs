@@ -18,8 +18,8 @@ use bench::measure::{Latencies, Progress, Result, Table};
 use serde::{Deserialize, Serialize};
 
 use crate::phase::{Context, Cost, Settings};
-pub(crate) use load::{Load, LoadResult, TestLog, load_cost};
-pub(crate) use series::{Interference, Second, SlowWrite, Span};
+pub(crate) use load::{Load, TestLog, load_cost};
+pub(crate) use series::{Interference, Second, SlowWrite};
 
 /// The size of a proposal for a put with a 256-byte value.
 pub(crate) const RECORD_BYTES: usize = 300;
@@ -27,6 +27,10 @@ pub(crate) const WRITERS: [usize; 6] = [1, 4, 16, 64, 256, 1024];
 const POINT_TIME: Duration = Duration::from_millis(2_500);
 /// The lower limit, even in a quick run.
 const MIN_TIME: Duration = Duration::from_millis(300);
+/// In records per second. No control plane needs more, and at higher rates the CPU becomes the bottleneck.
+const MAX_RATE: f64 = 20_000.0;
+/// Used if no knee is known.
+const DEFAULT_RATE: f64 = 200.0;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Commit {
@@ -47,9 +51,10 @@ pub(crate) struct Point {
     /// Open loop only: records offered per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) offered: Option<f64>,
-    /// Records made durable per second.
+    /// Records made durable per second. An open loop counts those that are durable soon after the last arrival.
     pub(crate) achieved: f64,
-    /// Record latency. In the open loop it counts from the intended start.
+    /// Record latency. In the open loop it counts from the intended start. Records that never completed count with
+    /// the time that they waited.
     pub(crate) latency: Latencies,
     pub(crate) sync: Latencies,
     pub(crate) syncs: u64,
@@ -68,19 +73,15 @@ pub(crate) struct Knee {
 }
 
 impl Point {
-    fn of(result: LoadResult, load: Load) -> Point {
-        let LoadResult { offered, achieved, latency, sync, syncs, bytes, .. } = result;
-        let (writers, offered) = match load {
-            Load::Writers(writers) => (Some(writers), None),
-            Load::PerSecond(_) => (None, Some(offered)),
-        };
-        Point { writers, offered, achieved, latency, sync, syncs, bytes }
-    }
-
     /// The mean number of records per durable write.
     pub(crate) fn batch(&self) -> f64 {
         self.latency.count() as f64 / self.syncs.max(1) as f64
     }
+}
+
+/// A share of the knee, for the steady loads of later phases.
+pub(crate) fn rate_below(knee: Option<Knee>, share: f64) -> f64 {
+    knee.map_or(DEFAULT_RATE, |knee| (knee.per_second * share).min(MAX_RATE))
 }
 
 fn point(settings: &Settings) -> Duration {
@@ -104,12 +105,10 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, max_p99_us: f64) -> Resu
             Load::Writers(writers) => progress.stage(&format!("closed loop, {}", counted(writers, "writer"))),
             Load::PerSecond(rate) => progress.stage(&format!("open loop, {} records/s", rounded(rate))),
         }
-        Ok(Point::of(log.run_load(load, time, &context.stop, &mut progress)?, load))
+        Ok(log.run_load(load, time, &context.stop, &mut progress)?.0)
     };
-    let mut closed = Vec::new();
-    for writers in WRITERS {
-        closed.push(measure(Load::Writers(writers))?);
-    }
+    let closed: Vec<Point> =
+        WRITERS.map(Load::Writers).into_iter().map(&mut measure).collect::<Result<_>>()?;
     let peak = closed.iter().map(|point| point.achieved).fold(1.0, f64::max);
     let mut open: Vec<Point> = Vec::new();
     let mut run = |search: &mut KneeSearch| -> Result<()> {
@@ -191,10 +190,8 @@ impl KneeSearch {
     /// Returns `None` when the search is finished.
     fn next(&mut self) -> Option<f64> {
         let best = self.best().map(|trial| trial.rate);
-        let worst =
-            self.trials.iter().filter(|trial| !self.passes(trial)).map(|trial| trial.rate).reduce(f64::min);
         let rate = |share: &f64| share * self.peak;
-        match (best, worst) {
+        match (best, self.lowest_failing_rate()) {
             (None, Some(worst)) => LOWER_SHARES.iter().map(rate).find(|rate| *rate < worst),
             (_, None) => SHARES.iter().map(rate).find(|rate| Some(*rate) > best),
             (Some(best), Some(worst)) if worst / best > RESOLUTION && self.bisections < MAX_BISECTIONS => {
@@ -205,10 +202,13 @@ impl KneeSearch {
         }
     }
 
+    fn lowest_failing_rate(&self) -> Option<f64> {
+        self.trials.iter().filter(|trial| !self.passes(trial)).map(|trial| trial.rate).reduce(f64::min)
+    }
+
     /// The highest passing rate below the lowest failing one.
     fn best(&self) -> Option<&Trial> {
-        let failed = self.trials.iter().filter(|trial| !self.passes(trial)).map(|trial| trial.rate);
-        let failed = failed.fold(f64::INFINITY, f64::min);
+        let failed = self.lowest_failing_rate().unwrap_or(f64::INFINITY);
         let passing = self.trials.iter().filter(|trial| trial.rate < failed && self.passes(trial));
         passing.max_by(|one, other| one.rate.total_cmp(&other.rate))
     }
@@ -236,28 +236,21 @@ impl KneeSearch {
 // Renders the results of the `log` phase as a table and as an HTML section.
 
 pub(crate) fn table(commit: &Commit) -> String {
-    let mut text =
-        format!("Graven's own log ({}), records of {} bytes\n", commit.method, commit.record_bytes);
-    text += &points(commit).to_string();
-    text + &format!("\n{}\n", knee_text(commit))
+    let Commit { method, record_bytes, .. } = commit;
+    format!(
+        "Graven's own log ({method}), records of {record_bytes} bytes\n{}\n{}\n",
+        points(commit),
+        knee_text(commit)
+    )
 }
 
 fn points(commit: &Commit) -> Table {
     let mut table =
         Table::labeled(1, ["load", "records/s", "p50", "p99", "p99.9", "p99.99", "max", "batch", "written"]);
     for point in commit.closed.iter().chain(&commit.open) {
-        let latency = point.latency.summary();
-        table.row([
-            load_text(point),
-            rounded(point.achieved),
-            micros(latency.p50_us),
-            micros(latency.p99_us),
-            micros(latency.p999_us),
-            micros(latency.p9999_us),
-            micros(latency.max_us),
-            format!("{:.1}", point.batch()),
-            bytes(point.bytes),
-        ]);
+        let times = point.latency.texts([0.5, 0.99, 0.999, 0.9999, 1.0]);
+        let writes = [format!("{:.1}", point.batch()), bytes(point.bytes)];
+        table.row([load_text(point), rounded(point.achieved)].into_iter().chain(times).chain(writes));
     }
     table
 }
@@ -287,10 +280,8 @@ const MIN_NOISY_US: f64 = 1_000.0;
 
 /// Warns that the knee may be too high if its baseline, the latency at low load, is noisy.
 fn noise_warning(commit: &Commit, knee: Knee) -> String {
-    let low = commit
-        .open
-        .iter()
-        .min_by(|one, other| one.offered.unwrap_or(f64::MAX).total_cmp(&other.offered.unwrap_or(f64::MAX)));
+    let offered = |point: &Point| point.offered.unwrap_or(f64::MAX);
+    let low = commit.open.iter().min_by(|one, other| offered(one).total_cmp(&offered(other)));
     let median = low.map_or(0.0, |low| low.latency.micros(0.5));
     match knee.low_p99_us > MIN_NOISY_US.max(NOISY_RATIO * median) {
         true => format!(
@@ -320,15 +311,9 @@ fn knee_text(commit: &Commit) -> String {
 }
 
 fn knee_title(commit: &Commit) -> String {
-    match commit.knee {
-        Some(knee) => format!(
-            "Up to {}{} records/s, 99 % of them wait no longer than {}",
-            at_least(commit, knee),
-            rounded(knee.per_second),
-            micros(knee.p99_us)
-        ),
-        None => "The log sustained none of the tested rates".to_owned(),
-    }
+    let Some(knee) = commit.knee else { return "The log sustained none of the tested rates".to_owned() };
+    let (at_least, rate) = (at_least(commit, knee), rounded(knee.per_second));
+    format!("Up to {at_least}{rate} records/s, 99 % of them wait no longer than {}", micros(knee.p99_us))
 }
 
 fn group_title(commit: &Commit) -> String {
@@ -342,15 +327,9 @@ fn group_title(commit: &Commit) -> String {
 }
 
 fn percentiles_title(commit: &Commit) -> String {
-    match commit.closed.first() {
-        Some(one) => format!(
-            "With {}, the median latency is {} and the p99.9 is {}",
-            load_text(one),
-            micros(one.latency.micros(0.5)),
-            micros(one.latency.micros(0.999))
-        ),
-        None => "Latency of a record".to_owned(),
-    }
+    let Some(one) = commit.closed.first() else { return "Latency of a record".to_owned() };
+    let [median, p999] = one.latency.texts([0.5, 0.999]);
+    format!("With {}, the median latency is {median} and the p99.9 is {p999}", load_text(one))
 }
 
 /// The points for a chart of throughput against latency, without a mark at the knee.
@@ -377,31 +356,22 @@ pub(crate) fn section(commit: &Commit) -> Section {
         (0..commit.open.len())
             .min_by(|&one, &other| away(&commit.open[one]).total_cmp(&away(&commit.open[other])))
     });
-    let open = KneeSeries { knee, ..knee_series("open loop", &commit.open) };
-    let closed = knee_series("closed loop", &commit.closed);
-    let knee_chart = KneePicture { unit: "records/s".into(), series: vec![open] };
-    let group = KneePicture { unit: "records/s".into(), series: vec![closed] };
-    let curves =
-        commit.closed.iter().map(|point| Curve { name: load_text(point), latencies: point.latency.clone() });
-    let percentiles = Percentiles { curves: curves.collect(), ..Percentiles::default() };
-
+    let figure =
+        |title, series| Figure::new(title, KneePicture { unit: "records/s".into(), series: vec![series] });
+    let open = figure(knee_title(commit), KneeSeries { knee, ..knee_series("open loop", &commit.open) });
+    let closed = figure(group_title(commit), knee_series("closed loop", &commit.closed));
+    let curve = |point: &Point| Curve { name: load_text(point), latencies: point.latency.clone() };
+    let curves = Percentiles { curves: commit.closed.iter().map(curve).collect(), ..Percentiles::default() };
+    let percentiles = Figure::new(percentiles_title(commit), curves);
+    let text = "Graven's own commit path: its log with segments and group commit, and writers on a separate thread. \
+        In the open loop, records arrive at random times, and latency is measured from the scheduled time. \
+        So a stall affects every record that was scheduled during it.";
     Section::new("log", title)
-            .with("Graven's own commit path: its log with segments and group commit, and writers on a separate thread. \
-                 In the open loop, records arrive at random times, and latency is measured from the scheduled time. \
-                 So a stall affects every record that was scheduled during it.")
-            .with(
-                Figure::new(knee_title(commit), knee_chart)
-                    .caption(format!("Throughput against latency, open loop. {}", knee_text(commit))),
-            )
-            .with(
-                Figure::new(group_title(commit), group)
-                    .caption("Throughput against latency, closed loop: 1 to 1,024 writers."),
-            )
-            .with(
-                Figure::new(percentiles_title(commit), percentiles)
-                    .caption("Latency of a record by percentile, closed loop."),
-            )
-            .with(points(commit))
+        .with(text)
+        .with(open.caption(format!("Throughput against latency, open loop. {}", knee_text(commit))))
+        .with(closed.caption("Throughput against latency, closed loop: 1 to 1,024 writers."))
+        .with(percentiles.caption("Latency of a record by percentile, closed loop."))
+        .with(points(commit))
 }
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use bench::measure::{self, Latencies, PauseMonitor, Timeline};
+use bench::measure::report::Span;
+use bench::measure::{Latencies, PauseMonitor, Timeline, cpu};
 use serde::{Deserialize, Serialize};
 
 /// Writes up to this size all cost about the same. Larger batches are excluded: their latency depends on the load.
@@ -60,14 +61,6 @@ pub(crate) struct SlowWrite {
     pub(crate) cpu_ms: f64,
 }
 
-/// The time span of a phase, in seconds since the start of the run.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Span {
-    pub(crate) name: String,
-    pub(crate) from: f64,
-    pub(crate) to: f64,
-}
-
 /// The per-second statistics and the slow writes since the start of the run.
 pub(crate) struct Series {
     started: Instant,
@@ -84,6 +77,8 @@ pub(crate) struct Series {
     writing: Duration,
     /// How long the commit thread waited for a CPU in the current second.
     cpu_waited: Duration,
+    /// Its whole run queue delay, when that was last read. Always zero if the kernel does not provide it.
+    cpu_wait: Duration,
     disturbed: bool,
     /// Under a steady load, only a slow disk makes writes large or few, so all of them count.
     pub(crate) is_steady: bool,
@@ -104,6 +99,7 @@ impl Series {
             timeline: Timeline::new(),
             writing: Duration::ZERO,
             cpu_waited: Duration::ZERO,
+            cpu_wait: Duration::ZERO,
             disturbed: false,
             is_steady: false,
             phases: Vec::new(),
@@ -119,7 +115,7 @@ impl Series {
     pub(crate) fn spans(&self) -> Vec<Span> {
         let now = self.started.elapsed().as_secs_f64();
         let ends = self.phases.iter().skip(1).map(|(_, started)| *started).chain([now]);
-        let span = |((name, from), to): (&(String, f64), f64)| Span { name: name.clone(), from: *from, to };
+        let span = |((name, from), to): (&(String, f64), f64)| Span { label: name.clone(), from: *from, to };
         self.phases.iter().zip(ends).map(span).collect()
     }
 
@@ -130,18 +126,12 @@ impl Series {
         self.disturbed = disturbed;
     }
 
-    /// Records one durable write. `cpu_wait` belongs to the commit thread. Returns `false` for a write that says
-    /// nothing about the disk, because the machine was paused for most of its time.
-    pub(super) fn record(
-        &mut self,
-        began: Instant,
-        took: Duration,
-        bytes: u64,
-        cpu_wait: &mut CpuWait,
-    ) -> bool {
+    /// Records one durable write, on the commit thread. Returns `false` for a write that says nothing about the disk,
+    /// because the machine was paused for most of its time.
+    pub(super) fn record(&mut self, began: Instant, took: Duration, bytes: u64) -> bool {
         let at = (began + took).saturating_duration_since(self.started);
         if at.as_secs() as u32 > self.at {
-            self.cpu_waited += cpu_wait.since_last();
+            self.count_cpu_wait();
             self.close(at.as_secs() as u32);
         }
         self.syncs += 1;
@@ -155,8 +145,7 @@ impl Series {
             self.small.record(took);
         }
         if took >= SLOW_WRITE {
-            let cpu = cpu_wait.since_last();
-            self.cpu_waited += cpu;
+            let cpu = self.count_cpu_wait();
             self.long.push(SlowWrite {
                 at: began.saturating_duration_since(self.started).as_secs_f64(),
                 ms: took.as_secs_f64() * 1e3,
@@ -166,8 +155,17 @@ impl Series {
         true
     }
 
-    /// Skips the seconds since the last write.
+    /// Adds the time since the last call in which the commit thread had no CPU to the current second, and returns it.
+    fn count_cpu_wait(&mut self) -> Duration {
+        let more = cpu::wait_of_thread().saturating_sub(self.cpu_wait);
+        self.cpu_wait += more;
+        self.cpu_waited += more;
+        more
+    }
+
+    /// Skips the seconds since the last write. The calling thread is the commit thread.
     pub(super) fn resume(&mut self) {
+        self.cpu_wait = cpu::wait_of_thread();
         self.at = self.started.elapsed().as_secs() as u32;
     }
 
@@ -235,26 +233,6 @@ impl SlowWrites {
     }
 }
 
-/// How long the calling thread was runnable but had no CPU: its run queue delay, from `schedstat`. Always zero if the
-/// kernel does not provide it.
-pub(super) struct CpuWait {
-    last: Duration,
-}
-
-impl CpuWait {
-    pub(super) fn of_this_thread() -> CpuWait {
-        CpuWait { last: measure::cpu::wait_of_thread() }
-    }
-
-    /// The delay since the previous call.
-    fn since_last(&mut self) -> Duration {
-        let now = measure::cpu::wait_of_thread().max(self.last);
-        let since = now.saturating_sub(self.last);
-        self.last = now;
-        since
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -264,7 +242,7 @@ mod tests {
         // The writes are in the future, so that no pause of this machine falls into them.
         let started = Instant::now() + Duration::from_secs(3600);
         let mut series = Series { is_steady: true, ..Series::new(started) };
-        series.record(started, Duration::from_millis(800), 1 << 20, &mut CpuWait::of_this_thread());
+        series.record(started, Duration::from_millis(800), 1 << 20);
         series.cpu_waited = Duration::ZERO;
         series.pause();
         assert_eq!((series.seconds[0].syncs, series.seconds[0].doubt), (1, None));
@@ -289,7 +267,8 @@ mod tests {
 
     #[test]
     fn reads_the_run_queue_delay() {
-        let mut cpu_wait = CpuWait::of_this_thread();
-        assert!(cpu_wait.since_last() < Duration::from_secs(60));
+        let mut series = Series::new(Instant::now());
+        series.resume();
+        assert!(series.count_cpu_wait() < Duration::from_secs(60));
     }
 }

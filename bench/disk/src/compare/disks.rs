@@ -1,7 +1,7 @@
 //! Compares reports of `graven-disk`.
 
 use bench::measure::report::{
-    Bar, Bars, Block, Curve, Fact, Figure, Knee, Page, Percentiles, Section, Threshold, Verdict,
+    Bar, Bars, Curve, Fact, Figure, Knee, Page, Percentiles, Section, Threshold, Verdict,
 };
 use bench::measure::units::{counted, micros, number, percent, rounded};
 use bench::measure::{Setup, Table, Tone, printable};
@@ -67,9 +67,10 @@ impl Compared for Document {
     }
 
     fn page(disks: &[Disk]) -> Page {
-        let mut side_by_side =
-            Section::new("table", "Side by side").with(table(disks, all(disks))).with(STAR);
-        side_by_side.blocks.extend(findings(disks).map(Block::from));
+        let side_by_side = Section::new("table", "Side by side")
+            .with(table(disks, all(disks)))
+            .with(STAR)
+            .with_all(findings(disks));
         let sections = [
             sustained(disks),
             Some(side_by_side),
@@ -85,11 +86,8 @@ impl Compared for Document {
 /// The findings of the `time` phase, which are too long for table cells.
 fn findings(disks: &[Disk]) -> impl Iterator<Item = String> {
     disks.iter().flat_map(|Column { name, report }| {
-        report
-            .over_time
-            .iter()
-            .flat_map(|time| &time.findings)
-            .map(move |one| format!("{name}: {}", one.text()))
+        let findings = report.over_time.iter().flat_map(|time| &time.findings);
+        findings.map(move |one| format!("{name}: {}", one.text()))
     })
 }
 
@@ -112,10 +110,9 @@ fn warnings(disks: &[Disk]) -> Vec<String> {
 
 fn sustained(disks: &[Disk]) -> Option<Section> {
     disks.iter().find(|disk| disk.report.endurance.is_some())?;
-    let mut section =
+    let section =
         Section::new("endurance", "Sustained writes").with(table(disks, endurance::key_rows(disks)));
-    section.blocks.extend(endurance::note(disks).map(Block::Text));
-    Some(endurance::with_charts(section, disks))
+    Some(section.with_all(endurance::note(disks)).with_all(endurance::charts(disks)))
 }
 
 fn predicted(disk: &Disk) -> Option<f64> {
@@ -129,12 +126,8 @@ fn verdict(disks: &[Disk]) -> Verdict {
     ranked.sort_by(|one, other| other.1.total_cmp(&one.1));
     let headline = match ranked[..] {
         [(best, most), .., (worst, least)] if puts.is_ahead(best, worst) => {
-            format!(
-                "{} sustains {} times the puts of {}",
-                disks[best].name,
-                number(most / least),
-                disks[worst].name
-            )
+            let [best, worst] = [best, worst].map(|at| &disks[at].name);
+            format!("{best} sustains {} times the puts of {worst}", number(most / least))
         }
         [_, _, ..] if puts.better.is_some() => "The put rates of the disks are within the noise".to_owned(),
         _ if disks.iter().all(|disk| disk.report.endurance.is_some()) => {
@@ -176,11 +169,9 @@ fn percentiles(disks: &[Disk]) -> Option<Section> {
         return None;
     }
     let thresholds = vec![Threshold { at: 10_000.0, label: "10 ms: etcd's guidance for p99".to_owned() }];
-    let figure = Figure::new(
-        "Latency of a durable write by percentile, one writer",
-        Percentiles { curves, thresholds },
-    )
-    .caption("The percentile axis is logarithmic. A steep rise means that a few writes take very long.");
+    let title = "Latency of a durable write by percentile, one writer";
+    let figure = Figure::new(title, Percentiles { curves, thresholds })
+        .caption("The percentile axis is logarithmic. A steep rise means that a few writes take very long.");
     Some(Section::new("latency", "How long a durable write takes").with(figure))
 }
 
@@ -190,11 +181,9 @@ fn throughput(disks: &[Disk]) -> Option<Section> {
     if series.is_empty() {
         return None;
     }
-    let figure = Figure::new(
-        "Records per second against p99, 1 to 1,024 writers",
-        Knee { unit: "records/s".to_owned(), series },
-    )
-    .caption("Right is higher throughput, and down is lower latency.");
+    let title = "Records per second against p99, 1 to 1,024 writers";
+    let figure = Figure::new(title, Knee { unit: "records/s".to_owned(), series })
+        .caption("Right is higher throughput, and down is lower latency.");
     Some(Section::new("throughput", "The effect of group commit").with(figure))
 }
 
@@ -235,7 +224,7 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
     }));
     rows.extend(endurance::rows(disks));
     if disks.iter().all(|disk| disk.report.kind != Kind::Qualify) {
-        rows.retain(|row| row.values.iter().any(|value| *value != Value::None));
+        rows.retain(Row::is_measured);
     }
     rows
 }
@@ -260,7 +249,7 @@ fn verdict_rows(disks: &[Disk]) -> Vec<Row> {
             Some(count_text(document.node_search.as_ref()?.of(program)))
         }));
     }
-    rows.retain(|row| row.values.iter().any(|value| *value != Value::None));
+    rows.retain(Row::is_measured);
     let verdict = row(disks, "verdict", Higher, |document| {
         let outcome = document.verdict.as_ref()?.outcome;
         Some(Value::Text(outcome.text().to_owned(), outcome.tone()))
@@ -283,10 +272,8 @@ fn log_rows(disks: &[Disk]) -> Vec<Row> {
             let point = closed(document, writers)?;
             let (syncs, count) = (point.sync.histogram(), point.sync.count() as f64);
             // The rate is as uncertain as the mean sync, and the last sync may or may not have counted.
-            Some(Value::around(
-                point.achieved,
-                2.0 * syncs.stdev() / syncs.mean() / count.sqrt() + 1.0 / count,
-            ))
+            let error = 2.0 * syncs.stdev() / syncs.mean() / count.sqrt() + 1.0 / count;
+            Some(Value::around(point.achieved, error))
         }));
     }
     // Each knee has its own bound on the p99.
@@ -329,10 +316,8 @@ pub(super) fn puts(disks: &[Disk], clients: usize) -> Row {
         Some(Value::around(puts.per_second, error))
     });
     // Reports of version 1 have figures from a model, and no connections.
-    puts.ranked_if(
-        difference(disks, |document| Some(format!("{:?}", document.prediction.as_ref()?.connections)))
-            .is_none(),
-    )
+    let connections = |document: &Document| Some(format!("{:?}", document.prediction.as_ref()?.connections));
+    puts.ranked_if(difference(disks, connections).is_none())
 }
 
 /// Each disk is disturbed at a rate of its own, so a lower p99 counts only at a rate that is no lower.

@@ -44,15 +44,13 @@ impl Compared for Report {
         let commit_charts = kinds(drives, Load::Commit).into_iter().map(|kind| commit_chart(drives, kind));
         let read_charts = kinds(drives, Load::Read).into_iter().map(|kind| read_chart(drives, kind));
         let results = [
-            ("commits", "Durable commits", commit_charts.collect(), commits(drives)),
+            ("commits", "Durable commits", Vec::from_iter(commit_charts), commits(drives)),
             ("reads", "Reads of uncached keys", read_charts.collect(), reads(drives)),
             ("ceilings", "The devices' ceilings", Vec::new(), ceilings(drives)),
         ];
         let sections =
             results.into_iter().filter(|(.., rows)| !rows.is_empty()).map(|(id, title, charts, rows)| {
-                charts
-                    .into_iter()
-                    .fold(Section::new(id, title).with(table(drives, rows)).with(STAR), Section::with)
+                Section::new(id, title).with(table(drives, rows)).with(STAR).with_all(charts)
             });
         let (verdict, sections) = (Some(banner(drives)), sections.collect());
         Page { title: "Drives side by side".to_owned(), verdict, sections, ..Page::default() }
@@ -95,7 +93,11 @@ const RATE_ERROR: f64 = 0.05;
 
 /// A drive's result for the load and the size of `kind`.
 fn result<'a>(report: &'a Report, kind: &Measured) -> Option<&'a Measured> {
-    report.best_rows().find(|row| (row.load, row.value_bytes) == (kind.load, kind.value_bytes))
+    report.best_rows().find(|row| is_of_kind(row, kind))
+}
+
+fn is_of_kind(row: &Measured, kind: &Measured) -> bool {
+    (row.load, row.value_bytes) == (kind.load, kind.value_bytes)
 }
 
 /// One result for each size that any drive has measured with this load, from the smallest.
@@ -235,17 +237,11 @@ fn commit_chart(drives: &[Drive], kind: &Measured) -> Figure {
 /// A drive without these reads gets an empty line, so that each drive has one color in all charts.
 fn read_chart(drives: &[Drive], kind: &Measured) -> Figure {
     let line = |drive: &Drive| {
-        let reads = drive
-            .report
-            .rows
-            .iter()
-            .filter(|row| (row.load, row.value_bytes) == (kind.load, kind.value_bytes));
+        let reads = drive.report.rows.iter().filter(|row| is_of_kind(row, kind));
         let mut points = Vec::from_iter(reads.map(|row| (row.depth() as f64, row.operations_per_second)));
         points.sort_by(|one, other| one.0.total_cmp(&other.0));
         Line { name: drive.name.clone(), points }
     };
-    let lines = drives.iter().map(line).collect();
-    let picture =
-        Lines { x: "reads in flight".to_owned(), unit: "reads/s".to_owned(), lines, ..Lines::default() };
+    let picture = Lines::new("reads in flight", "reads/s", drives.iter().map(line));
     Figure::new(format!("Reads of {}, by depth", bytes(kind.value_bytes)), picture)
 }

@@ -1,7 +1,7 @@
 //! The rows and the charts for reports of `endure`.
 
 use bench::measure::Tone;
-use bench::measure::report::{Block, Curve, Figure, Line, Lines, Percentiles, Section};
+use bench::measure::report::{Curve, Figure, Line, Lines, Percentiles};
 use bench::measure::units::{bytes, number, rounded};
 
 use super::Disk;
@@ -16,8 +16,8 @@ const STEADY_ERROR: f64 = 0.05;
 /// The size of a cache and the bytes a day are known within this share.
 const AMOUNT_ERROR: f64 = 0.15;
 
-fn result(document: &Document, load: Load) -> Option<&LoadResult> {
-    document.endurance.as_ref()?.loads.iter().find(|result| result.load == load && !result.samples.is_empty())
+fn result<'a>(document: &'a Document, loads: &[Load]) -> Option<&'a LoadResult> {
+    document.endurance.as_ref()?.first_of(loads)
 }
 
 /// The nodes of each verdict, unless all are the same.
@@ -43,7 +43,7 @@ pub(super) fn key_rows(disks: &[Disk]) -> [Row; 4] {
         Value::Figure(bytes(amount as u64) + unit, [amount * (1.0 - error), amount * (1.0 + error)])
     };
     let cache = row(disks, "cache", Higher, |document| {
-        let written = result(document, Load::Fill).or(result(document, Load::Bytes))?.written_bytes();
+        let written = document.endurance.as_ref()?.sequential_load()?.written_bytes();
         Some(match document.endurance.as_ref()?.cache_bytes() {
             Some(cache) => amount(cache as f64, "", AMOUNT_ERROR),
             None => Value::Figure(format!("no end in {}", bytes(written as u64)), [0.0, f64::INFINITY]),
@@ -99,16 +99,16 @@ pub(super) fn rows(disks: &[Disk]) -> Vec<Row> {
     let mut rows = Vec::from(key_rows(disks));
     for (load, unit) in [(Load::Bytes, "MiB"), (Load::Syncs, "syncs"), (Load::Random, "overwrites")] {
         rows.push(text_row(disks, &format!("{unit} before the rate fell"), |document| {
-            let fall = result(document, load)?.level.fall;
+            let fall = result(document, &[load])?.level.fall;
             Some(fall.map_or_else(|| "no fall".to_owned(), |at| rounded(at.writes)))
         }));
         let steady = row(disks, &format!("{unit}/s in the steady state"), Higher, |document| {
-            result(document, load).map(steady_rate)
+            result(document, &[load]).map(steady_rate)
         });
         rows.push(steady.ranked_if(difference(disks, endure_settings).is_none()));
     }
     let p99 = row(disks, "p99 of an overwrite in the steady state", Lower, |document| {
-        let random = result(document, Load::Random)?;
+        let random = result(document, &[Load::Random])?;
         let latencies = random.last_latencies.as_ref()?;
         let samples = latencies.count() / random.writers.max(1) as u64;
         Some(if random.level.steady { Value::percentile(latencies, 0.99, samples) } else { not_steady() })
@@ -121,52 +121,40 @@ pub(super) fn rows(disks: &[Disk]) -> Vec<Row> {
         });
         rows.push(wear.ranked_if(is_wear_comparable(disks)));
     }
-    rows.retain(|row| row.values.iter().any(|value| *value != Value::None));
+    rows.retain(Row::is_measured);
     rows
 }
 
-/// Appends a chart for each kind of load.
-pub(super) fn with_charts(mut section: Section, disks: &[Disk]) -> Section {
+/// A chart for each kind of load.
+pub(super) fn charts(disks: &[Disk]) -> impl Iterator<Item = Figure> {
     let kinds: [(&str, &[Load]); 3] = [
         ("Random overwrites", &[Load::Random]),
         ("Writes of 1 MiB", &[Load::Fill, Load::Bytes]),
         ("Durable writes of 4 KiB", &[Load::Syncs]),
     ];
-    let figures = kinds.into_iter().filter_map(|(title, loads)| curves(disks, title, loads));
-    section.blocks.extend(figures.map(Block::from));
     let curve = |disk: &Disk| {
-        Some(Curve {
-            name: disk.title(),
-            latencies: result(&disk.report, Load::Random)?.last_latencies.clone()?,
-        })
+        let latencies = result(&disk.report, &[Load::Random])?.last_latencies.clone()?;
+        Some(Curve { name: disk.title(), latencies })
     };
-    match disks.iter().map(curve).collect() {
-        Some(curves) => {
-            let picture = Percentiles { curves, thresholds: Vec::new() };
-            section.with(Figure::new("Latency of the last overwrites by percentile", picture))
-        }
-        None => section,
-    }
+    let latencies = disks.iter().map(curve).collect::<Option<_>>().map(|curves| {
+        let picture = Percentiles { curves, thresholds: Vec::new() };
+        Figure::new("Latency of the last overwrites by percentile", picture)
+    });
+    kinds.into_iter().filter_map(|(title, loads)| curves(disks, title, loads)).chain(latencies)
 }
 
 fn curves(disks: &[Disk], title: &str, loads: &[Load]) -> Option<Figure> {
-    let results =
-        Vec::from_iter(disks.iter().map(|disk| loads.iter().find_map(|load| result(&disk.report, *load))));
+    let results = Vec::from_iter(disks.iter().map(|disk| result(&disk.report, loads)));
     let first = results.iter().flatten().next()?;
     let (x, unit_bytes) =
         written_axis(results.iter().flatten().map(|one| one.written_bytes()).fold(MIB, f64::max));
     // A disk without this load gets an empty line, so that each disk has one color in all charts.
-    let lines = disks.iter().zip(&results).map(|(disk, result)| Line {
-        name: disk.title(),
-        points: result
-            .iter()
-            .flat_map(|one| one.curve())
-            .map(|(bytes, rate)| (bytes / unit_bytes, rate))
-            .collect(),
-    });
-    let picture = Lines { x, unit: "MiB/s".to_owned(), lines: lines.collect(), ..Lines::default() };
-    let load_title =
-        |document: &Document| Some(loads.iter().find_map(|load| result(document, *load))?.title());
+    let lines = disks
+        .iter()
+        .zip(&results)
+        .map(|(disk, result)| Line::new(disk.title(), result.iter().flat_map(|one| one.curve(unit_bytes))));
+    let picture = Lines::new(&x, "MiB/s", lines);
+    let load_title = |document: &Document| Some(result(document, loads)?.title());
     Some(match difference(disks, load_title) {
         Some(titles) => Figure::new(title, picture).caption(format!("The loads differ ({titles}).")),
         None => Figure::new(first.title(), picture),

@@ -1,7 +1,7 @@
 //! The table of a comparison: a column for each report, rows of figures with their errors, and which is the best.
 
-use bench::measure;
 use bench::measure::report::{Fact, Page};
+use bench::measure::units::{micros, rounded};
 use bench::measure::{Cell, Latencies, Setup, Table, Tone, printable};
 
 /// Repeated runs on one disk differ by less than this factor, beyond the error of their samples.
@@ -72,6 +72,10 @@ impl Row {
         Row { better: self.better.filter(|_| is_comparable), ..self }
     }
 
+    pub(super) fn is_measured(&self) -> bool {
+        self.values.iter().any(|value| *value != Value::None)
+    }
+
     /// Whether the disk `one` beats the disk `other` by more than the noise.
     pub(super) fn is_ahead(&self, one: usize, other: usize) -> bool {
         match (self.better, &self.values[one], &self.values[other]) {
@@ -97,7 +101,7 @@ impl Value {
 
     /// `error` is a share of `figure`.
     pub(super) fn around(figure: f64, error: f64) -> Value {
-        Value::Figure(measure::units::rounded(figure), [figure / (1.0 + error), figure * (1.0 + error)])
+        Value::Figure(rounded(figure), [figure / (1.0 + error), figure * (1.0 + error)])
     }
 
     /// The range is two standard deviations of the percentile's rank. Records that share a sync are not independent, so
@@ -108,10 +112,7 @@ impl Value {
         }
         let error = 2.0 * (share * (1.0 - share) / samples.max(1) as f64).sqrt();
         let high = if share + error < 1.0 { latencies.micros(share + error) } else { f64::INFINITY };
-        Value::Figure(
-            measure::units::micros(latencies.micros(share)),
-            [latencies.micros((share - error).max(0.0)), high],
-        )
+        Value::Figure(micros(latencies.micros(share)), [latencies.micros((share - error).max(0.0)), high])
     }
 }
 

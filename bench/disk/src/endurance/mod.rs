@@ -131,7 +131,7 @@ pub(crate) struct Wear {
 
 impl Endurance {
     /// The first of these loads that has written something.
-    fn first_of(&self, loads: &[Load]) -> Option<&LoadResult> {
+    pub(crate) fn first_of(&self, loads: &[Load]) -> Option<&LoadResult> {
         loads
             .iter()
             .find_map(|load| self.loads.iter().find(|one| one.load == *load && !one.samples.is_empty()))
@@ -189,8 +189,8 @@ impl LoadResult {
         self.cache_bytes.or(fall.map(|at| (at.writes * MIB) as u64))
     }
 
-    /// The MiB a second against the bytes written, from 0.
-    pub(crate) fn curve(&self) -> Vec<(f64, f64)> {
+    /// The MiB a second against the bytes written, from 0 and in units of `unit_bytes`.
+    pub(crate) fn curve(&self, unit_bytes: f64) -> Vec<(f64, f64)> {
         let size = self.write_bytes() as f64;
         let mut points = Vec::new();
         for (before, end) in self.intervals() {
@@ -198,7 +198,7 @@ impl LoadResult {
             if points.is_empty() {
                 points.push((0.0, rate));
             }
-            points.push((end.writes * size, rate));
+            points.push((end.writes * size / unit_bytes, rate));
         }
         points
     }
@@ -250,12 +250,8 @@ pub(crate) fn lines(endurance: &Endurance) -> String {
 }
 
 fn percentiles(latency: Summary) -> String {
-    format!(
-        "p50 {}, p99 {}, longest {}",
-        micros(latency.p50_us),
-        micros(latency.p99_us),
-        micros(latency.max_us)
-    )
+    let [p50, p99, longest] = [latency.p50_us, latency.p99_us, latency.max_us].map(micros);
+    format!("p50 {p50}, p99 {p99}, longest {longest}")
 }
 
 impl Endurance {

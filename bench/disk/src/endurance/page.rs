@@ -1,7 +1,7 @@
 //! Renders the results of `endure` as the sections of an HTML page.
 
 use bench::measure::report::{
-    Block, Curve, Fact, Figure, Line, Lines, Percentiles, Scale, Section, Span, Threshold,
+    Curve, Fact, Figure, Line, Lines, Percentiles, Scale, Section, Span, Threshold,
 };
 use bench::measure::units::{micros, percent, rounded, seconds};
 use bench::measure::{Summary, Table};
@@ -19,27 +19,20 @@ pub(crate) fn sections(endurance: &Endurance) -> Vec<Section> {
 }
 
 fn rates(endurance: &Endurance, loads: &[&LoadResult]) -> Section {
-    let mut section = Section::new("endurance", "Sustained writes");
     // Small writes have their chart in IOPS. Only the chart of large ones shows the cache.
     let shown_in_iops = endurance.iops_load().map(|load| load.load).filter(|load| *load != Load::Bytes);
-    for load in loads.iter().filter(|load| Some(load.load) != shown_in_iops) {
-        section = section.with(Figure::new(load.title(), rate_plot(load)));
-    }
+    let others = loads.iter().filter(|load| Some(load.load) != shown_in_iops);
     let findings = |load: &LoadResult| Fact::new(load.title(), endurance.findings(load).join(" "));
-    section.with(endurance.loads.iter().map(findings).collect::<Vec<_>>())
+    Section::new("endurance", "Sustained writes")
+        .with_all(others.map(|load| Figure::new(load.title(), rate_plot(load))))
+        .with(endurance.loads.iter().map(findings).collect::<Vec<_>>())
 }
 
 fn rate_plot(load: &LoadResult) -> Lines {
     let (x, unit_bytes) = written_axis(load.written_bytes());
-    let points = load.curve().into_iter().map(|(written, rate)| (written / unit_bytes, rate));
     let span = |size| Span { from: 0.0, to: size as f64 / unit_bytes, label: "cache or credit".to_owned() };
-    Lines {
-        x,
-        unit: "MiB/s".to_owned(),
-        lines: vec![Line { name: load.name(), points: points.collect() }],
-        spans: load.cache().map(span).into_iter().collect(),
-        ..Lines::default()
-    }
+    let line = Line::new(load.name(), load.curve(unit_bytes));
+    Lines { spans: Vec::from_iter(load.cache().map(span)), ..Lines::new(&x, "MiB/s", [line]) }
 }
 
 fn latencies(loads: &[&LoadResult]) -> Section {
@@ -58,11 +51,7 @@ fn latencies(loads: &[&LoadResult]) -> Section {
             .with(Figure::new("Percentiles", Percentiles { curves, thresholds: Vec::new() }))
             .with(table);
     }
-    for load in loads {
-        section =
-            section.with(Figure::new(format!("Latency over time: {}", load.name()), latency_plot(load)));
-    }
-    section
+    section.with_all(loads.iter().copied().map(latency_plot))
 }
 
 fn percentiles(heading: &str, rows: impl Iterator<Item = (String, Summary)>) -> Table {
@@ -73,19 +62,14 @@ fn percentiles(heading: &str, rows: impl Iterator<Item = (String, Summary)>) -> 
     table
 }
 
-fn latency_plot(load: &LoadResult) -> Lines {
-    let [mut mean, mut longest] =
-        ["mean", "longest"].map(|name| Line { name: name.into(), points: Vec::new() });
-    for (before, end) in load.intervals() {
-        mean.points
-            .push((end.seconds, (end.latency_sum_us - before.latency_sum_us) / (end.writes - before.writes)));
-        longest.points.push((end.seconds, end.longest_us));
-    }
-    latency_lines("seconds", vec![mean, longest])
-}
-
-fn latency_lines(x: &str, lines: Vec<Line>) -> Lines {
-    Lines { x: x.to_owned(), unit: "us".to_owned(), scale: Scale::Log, lines, ..Lines::default() }
+fn latency_plot(load: &LoadResult) -> Figure {
+    let intervals = load.intervals();
+    let mean = intervals.iter().map(|(before, end)| {
+        (end.seconds, (end.latency_sum_us - before.latency_sum_us) / (end.writes - before.writes))
+    });
+    let longest = intervals.iter().map(|(_, end)| (end.seconds, end.longest_us));
+    let lines = Lines::of_latencies("seconds", [Line::new("mean", mean), Line::new("longest", longest)]);
+    Figure::new(format!("Latency over time: {}", load.name()), lines)
 }
 
 fn reads(endurance: &Endurance) -> Section {
@@ -93,40 +77,34 @@ fn reads(endurance: &Endurance) -> Section {
     if endurance.reads.is_empty() {
         return section;
     }
-    let line = |name: &str, value: fn(Summary) -> f64| Line {
-        name: name.to_owned(),
-        points: endurance
-            .reads
-            .iter()
-            .map(|at| (at.written_bytes_per_second / MIB, value(at.latency)))
-            .collect(),
+    let line = |name: &str, value: fn(Summary) -> f64| {
+        Line::new(
+            name,
+            endurance.reads.iter().map(|at| (at.written_bytes_per_second / MIB, value(at.latency))),
+        )
     };
     let lines = vec![line("p50", |latency| latency.p50_us), line("p99", |latency| latency.p99_us)];
     section
-        .with(Figure::new(super::READS_TITLE, latency_lines("MiB/s of random overwrites", lines)))
+        .with(Figure::new(super::READS_TITLE, Lines::of_latencies("MiB/s of random overwrites", lines)))
         .with(percentiles("beside", endurance.reads.iter().map(|at| (at.writes_text(), at.latency))))
 }
 
 fn wear(endurance: &Endurance, loads: &[&LoadResult]) -> Section {
-    let mut section = Section::new("wear", "Wear and temperature");
-    section.blocks.extend(endurance.wear_findings().into_iter().map(Block::Text));
-    let mut plot = Lines { x: "seconds".to_owned(), unit: "degrees Celsius".to_owned(), ..Lines::default() };
+    let mut plot = Lines::new("seconds", "degrees Celsius", []);
     let mut before = 0.0;
     for load in loads {
         let point = |sample: &Sample| Some((before + sample.seconds, sample.celsius?));
-        plot.lines.push(Line { name: load.name(), points: load.samples.iter().filter_map(point).collect() });
+        plot.lines.push(Line::new(load.name(), load.samples.iter().filter_map(point)));
         before += last(&load.samples).seconds;
     }
-    if plot.lines.iter().any(|line| line.points.len() > 1) {
-        section = section.with(Figure::new("The drive's temperature during the loads", plot));
-    }
-    if endurance.drive_written_bytes.is_none() {
-        section = section.with("The drive's own count of bytes written is unknown.");
-    }
-    if endurance.temperatures().next().is_none() {
-        section = section.with("The drive's temperature is unknown.");
-    }
-    section
+    let has_curve = plot.lines.iter().any(|line| line.points.len() > 1);
+    let (lacks_count, lacks_temperature) =
+        (endurance.drive_written_bytes.is_none(), endurance.temperatures().next().is_none());
+    Section::new("wear", "Wear and temperature")
+        .with_all(endurance.wear_findings())
+        .with_all(has_curve.then(|| Figure::new("The drive's temperature during the loads", plot)))
+        .with_all(lacks_count.then_some("The drive's own count of bytes written is unknown."))
+        .with_all(lacks_temperature.then_some("The drive's temperature is unknown."))
 }
 
 /// If the highest rate exceeds the steady one by this factor, a linear axis would hide the steady part.
@@ -155,11 +133,8 @@ fn iops_section(load: &LoadResult) -> Section {
         seconds(end - from),
         percent(MAX_RANGE)
     );
-    let section = section.with(Figure::new(load.title(), whole).caption(caption));
-    if !has_high_peak {
-        return section;
-    }
-    section.with(Figure::new("The steady window alone", plot(load, from, "seconds in the window")))
+    let window = || Figure::new("The steady window alone", plot(load, from, "seconds in the window"));
+    section.with(Figure::new(load.title(), whole).caption(caption)).with_all(has_high_peak.then(window))
 }
 
 /// The rate from the second `start` on, which becomes 0.
@@ -172,9 +147,8 @@ fn plot(load: &LoadResult, start: f64, x: &str) -> Lines {
         }
         points.push((end.seconds - start, iops));
     }
-    let mut lines = vec![Line { name: load.name(), points }];
-    lines.extend(round_means(load, start));
-    Lines { x: x.to_owned(), unit: "IOPS".to_owned(), lines, thresholds: band(load), ..Lines::default() }
+    let lines = [Line::new(load.name(), points)].into_iter().chain(round_means(load, start));
+    Lines { thresholds: band(load), ..Lines::new(x, "IOPS", lines) }
 }
 
 /// A horizontal line for each round. `None` without a steady state, and for an older report.
@@ -185,7 +159,7 @@ fn round_means(load: &LoadResult, start: f64) -> Option<Line> {
         let mean = rate(&load.samples, from, to);
         [(from - start, mean), (to - start, mean)]
     });
-    Some(Line { name: "rounds".to_owned(), points: points.collect() })
+    Some(Line::new("rounds", points))
 }
 
 fn band(load: &LoadResult) -> Vec<Threshold> {
@@ -193,11 +167,9 @@ fn band(load: &LoadResult) -> Vec<Threshold> {
         return Vec::new();
     }
     let steady = load.level.writes_per_second;
+    let label = format!("{} IOPS +-{}", rounded(steady), percent(BAND));
     vec![
-        Threshold {
-            at: steady * (1.0 + BAND),
-            label: format!("{} IOPS +-{}", rounded(steady), percent(BAND)),
-        },
+        Threshold { at: steady * (1.0 + BAND), label },
         Threshold { at: steady * (1.0 - BAND), label: String::new() },
     ]
 }

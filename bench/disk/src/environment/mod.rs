@@ -45,6 +45,13 @@ pub(crate) enum Level {
     Warning,
 }
 
+impl Level {
+    /// This level if the condition holds, and otherwise [`Level::Fine`].
+    fn when(self, holds: bool) -> Level {
+        if holds { self } else { Level::Fine }
+    }
+}
+
 impl Fact {
     fn new(name: &str, value: impl Into<String>, level: Level, why: &str) -> Fact {
         Fact { name: name.to_owned(), value: printable(&value.into()), why: why.to_owned(), level }
@@ -69,22 +76,15 @@ fn read_facts(root: &Root, at: &DirLocation) -> Vec<Fact> {
     let virtualized = virtualization(root);
     let stack = storage.top_devices();
     let mut facts = vec![device_stack_fact(&stack)];
-    facts.extend(stack.disks.iter().flat_map(|disk| {
-        let several = stack.disks.len() > 1;
-        disk_facts(disk, virtualized.is_some()).into_iter().map(move |mut fact| {
-            // With several disks, each fact names its disk.
-            if several {
-                fact.name = format!("{} of {}", fact.name, disk.name);
-            }
-            fact
-        })
-    }));
-    facts.extend(
-        storage
-            .mount
-            .iter()
-            .flat_map(|mount| [kind_fact, extents_fact, options_fact].map(|fact| fact(mount))),
-    );
+    for disk in &stack.disks {
+        // With several disks, each fact names its disk.
+        let of = if stack.disks.len() > 1 { format!(" of {}", disk.name) } else { String::new() };
+        let own = disk_facts(disk, virtualized.is_some()).into_iter();
+        facts.extend(own.map(|fact| Fact { name: fact.name + &of, ..fact }));
+    }
+    if let Some(mount) = &storage.mount {
+        facts.extend([kind_fact(mount), extents_fact(mount), options_fact(mount)]);
+    }
     facts.extend(storage.missing_journal.iter().map(|why| Fact::new("journal", "none", Level::Warning, why)));
     facts.extend([machine(virtualized), container(root), processors(root)]);
     facts.extend([steal, memory_fact, kernel].into_iter().filter_map(|fact| fact(root)));
@@ -161,27 +161,21 @@ fn io(groups: &Cgroups, stack: &DeviceStack) -> Fact {
         let settings: Vec<_> = of_device.iter().map(ToString::to_string).collect();
         limits.push(format!("{} {}", of_device[0].device, settings.join(" ")));
     }
-    if limits.is_empty() {
-        return Fact::new("cgroup_io", "no limit", Level::Fine, IO);
-    }
-    Fact::new("cgroup_io", limits.join("; "), Level::Warning, IO)
+    limit("cgroup_io", (!limits.is_empty()).then(|| limits.join("; ")), Level::Warning, IO)
 }
 
 fn cpu(groups: &Cgroups) -> Fact {
-    match groups.cpu_quota().map(|quota| quota.cpus) {
-        Some(cpus) => Fact::new("cgroup_cpu", format!("{cpus:.2} CPUs"), Level::Note, CPU),
-        None => Fact::new("cgroup_cpu", "no limit", Level::Fine, CPU),
-    }
+    limit("cgroup_cpu", groups.cpu_quota().map(|quota| format!("{:.2} CPUs", quota.cpus)), Level::Note, CPU)
 }
 
 fn memory(groups: &Cgroups) -> Fact {
-    match groups.memory_limit() {
-        Some(limit) => {
-            let level = if limit < 2 << 30 { Level::Note } else { Level::Fine };
-            Fact::new("cgroup_memory", bytes(limit), level, MEMORY)
-        }
-        None => Fact::new("cgroup_memory", "no limit", Level::Fine, MEMORY),
-    }
+    let max_bytes = groups.memory_limit();
+    limit("cgroup_memory", max_bytes.map(bytes), Level::Note.when(max_bytes < Some(2 << 30)), MEMORY)
+}
+
+/// `level` applies only if there is a limit.
+fn limit(name: &str, value: Option<String>, level: Level, why: &str) -> Fact {
+    Fact::new(name, value.as_deref().unwrap_or("no limit"), level.when(value.is_some()), why)
 }
 
 fn options_fact(mount: &Mount) -> Fact {
@@ -261,15 +255,11 @@ const STEAL_WARNING: f64 = 0.03;
 fn machine(virtualized: Option<String>) -> Fact {
     const WHY: &str = "On a virtual machine the host decides what a flush does, and neighbors share the disk: measure \
                        at several times of the day, and see graven-disk honesty.";
-    match virtualized {
-        Some(name) => Fact::new("virtualization", name, Level::Note, WHY),
-        None => Fact::new(
-            "virtualization",
-            "none found",
-            Level::Fine,
-            "The measurement runs directly on the hardware.",
-        ),
-    }
+    let Some(name) = virtualized else {
+        let why = "The measurement runs directly on the hardware.";
+        return Fact::new("virtualization", "none found", Level::Fine, why);
+    };
+    Fact::new("virtualization", name, Level::Note, WHY)
 }
 
 fn container(root: &Root) -> Fact {
@@ -283,10 +273,7 @@ fn container(root: &Root) -> Fact {
     } else {
         by_group.into_iter().find(|name| groups.contains(name))
     };
-    match found {
-        Some(name) => Fact::new("container", name, Level::Note, WHY),
-        None => Fact::new("container", "none found", Level::Fine, WHY),
-    }
+    Fact::new("container", found.unwrap_or("none found"), Level::Note.when(found.is_some()), WHY)
 }
 
 fn processors(root: &Root) -> Fact {
@@ -294,9 +281,8 @@ fn processors(root: &Root) -> Fact {
     let count = info.as_ref().map_or(0, CpuInfo::num_cores);
     let model = info.as_ref().and_then(|info| info.model_name(0));
     let value = format!("{count} ({})", model.unwrap_or("unknown"));
-    let level = if count == 1 { Level::Warning } else { Level::Fine };
     let why = "With one processor, the log and the network compete for CPU.";
-    Fact::new("processors", value, level, why)
+    Fact::new("processors", value, Level::Warning.when(count == 1), why)
 }
 
 /// The share of CPU time since boot that the hypervisor gave to other machines.
@@ -322,9 +308,8 @@ fn kernel(root: &Root) -> Option<Fact> {
     let release = root.read("proc/sys/kernel/osrelease")?;
     let mut numbers = release.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or(0));
     let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    let level = if version < (4, 7) { Level::Warning } else { Level::Fine };
     let why = "RWF_DSYNC, which makes a write durable in one call, needs Linux 4.7. io_uring needs 5.1.";
-    Some(Fact::new("kernel", release, level, why))
+    Some(Fact::new("kernel", release, Level::Warning.when(version < (4, 7)), why))
 }
 
 // Facts about a disk, its request queue and the devices above it, from sysfs.
@@ -336,9 +321,7 @@ fn disk_facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
     let number = |name: &str| queue(name)?.parse::<u64>().ok();
     let mut facts = Vec::new();
     let mut add = |name: &str, value: Option<String>, level: Level, why: &str| {
-        if let Some(value) = value {
-            facts.push(Fact::new(name, value, level, why));
-        }
+        facts.extend(value.map(|value| Fact::new(name, value, level, why)));
     };
 
     let vendor = file("device/vendor").filter(|vendor| !vendor.starts_with("0x"));
@@ -363,43 +346,37 @@ fn disk_facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
     add("rotational", rotational.map(|_| text.to_owned()), level, why);
 
     let scheduler = queue("scheduler").map(|all| chosen(&all).to_owned());
-    let level = match scheduler.as_deref() {
-        Some("bfq" | "cfq") => Level::Warning,
-        _ => Level::Fine,
-    };
+    let level = Level::Warning.when(matches!(scheduler.as_deref(), Some("bfq" | "cfq")));
     let why = "Some schedulers (bfq) delay small writes for fairness; none and mq-deadline do not.";
     add("scheduler", scheduler, level, why);
 
     let cache = queue("write_cache");
     let writes_back = cache.as_deref() == Some("write back");
-    let level = if writes_back { Level::Note } else { Level::Fine };
     let why = if writes_back {
         "The device caches writes until a flush, so each durable write needs one."
     } else {
         "The device reports completed writes as durable, so the kernel sends no flushes."
     };
-    add("write_cache", cache, level, why);
+    add("write_cache", cache, Level::Note.when(writes_back), why);
 
     let fua = queue("fua");
-    let level = if fua.as_deref() == Some("0") && writes_back { Level::Note } else { Level::Fine };
+    let level = Level::Note.when(fua.as_deref() == Some("0") && writes_back);
     let why = "With FUA (1) one durable write is one command; without (0) it is a write and a flush.";
     add("fua", fua, level, why);
 
     let depth = queue("nr_requests");
-    let level = if number("nr_requests").is_some_and(|depth| depth < 16) { Level::Note } else { Level::Fine };
+    let level = Level::Note.when(number("nr_requests").is_some_and(|depth| depth < 16));
     add("queue_depth", depth, level, "How many requests the kernel queues for the disk. A log needs few.");
 
     let largest = number("max_sectors_kb").map(|size| format!("{size} KiB"));
-    let level =
-        if number("max_sectors_kb").is_some_and(|size| size < 64) { Level::Note } else { Level::Fine };
+    let level = Level::Note.when(number("max_sectors_kb").is_some_and(|size| size < 64));
     let why = "A larger append is split, and is durable only when all of its parts are.";
     add("max_request", largest, level, why);
 
     let blocks = number("logical_block_size")
         .zip(number("physical_block_size"))
         .map(|(logical, physical)| format!("{logical} B logical, {physical} B physical"));
-    let level =
-        if number("physical_block_size").is_some_and(|size| size > 4096) { Level::Note } else { Level::Fine };
+    let level = Level::Note.when(number("physical_block_size").is_some_and(|size| size > 4096));
     let why =
         "Writes smaller than a physical block make the device read before it writes; the log writes 4 KiB.";
     add("blocks", blocks, level, why);
@@ -431,6 +408,5 @@ fn device_stack_fact(stack: &DeviceStack) -> Fact {
         return Fact::new("device", value, Level::Note, WHY);
     }
     let is_loop = stack.disks.iter().any(|disk| disk.path.join("loop").exists());
-    let level = if is_loop { Level::Note } else { Level::Fine };
-    Fact::new("device", stack.text.clone(), level, WHY)
+    Fact::new("device", stack.text.clone(), Level::Note.when(is_loop), WHY)
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use bench::measure::{
-    Error, HOST, Result, Setup, Storage, guard, note, print_line, public_command, write_json,
+    Error, HOST, Result, Setup, Storage, check_outputs, note, print_line, public_command, write_json,
 };
 use clap::Args;
 
@@ -49,7 +49,7 @@ fn run_id(text: &str) -> Result<u64, String> {
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let Arguments { dir, record, witness, json, .. } = arguments;
-    json.iter().try_for_each(|json| guard::check_output("--json", json))?;
+    check_outputs([("--json", json.as_deref())])?;
     let unusable = |why: &str| {
         Error::Usage(format!("{} {why}: give the directory that `honesty write` used", dir.display()))
     };
@@ -233,15 +233,9 @@ fn line(finding: &Finding) -> String {
         Some(time) => format!("acknowledged at {}", seconds(time)),
         None => "acknowledged".to_owned(),
     };
-    format!(
-        "{}: {} at {}, {} bytes: write {}, {acknowledged}; found {}",
-        kind_name(finding.kind),
-        finding.file,
-        finding.offset,
-        finding.length,
-        finding.sequence,
-        finding.found
-    )
+    let Finding { file, offset, length, sequence, found, .. } = finding;
+    let kind = kind_name(finding.kind);
+    format!("{kind}: {file} at {offset}, {length} bytes: write {sequence}, {acknowledged}; found {found}")
 }
 
 fn document(

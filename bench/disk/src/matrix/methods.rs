@@ -43,49 +43,37 @@ impl WriteMethod {
         WriteMethod::TokioUring,
     ];
 
+    /// The methods that the log can use.
+    pub(super) const OF_LOG: [(WriteMethod, Method); 4] = [
+        (WriteMethod::DirectDsync, Method::DirectDsync),
+        (WriteMethod::Dsync, Method::Dsync),
+        (WriteMethod::Fdatasync, Method::Fdatasync),
+        (WriteMethod::Ring, Method::Ring),
+    ];
+
     /// The name in tables. For the log's methods it is the value of the server's `--wal-sync-method`.
     pub(crate) fn name(self) -> &'static str {
+        self.name_and_calls().0
+    }
+
+    pub(super) fn name_and_calls(self) -> (&'static str, &'static str) {
         match self {
-            WriteMethod::Fdatasync => "fdatasync",
-            WriteMethod::Dsync => "dsync",
-            WriteMethod::DirectDsync => "direct-dsync",
-            WriteMethod::Ring => "ring",
-            WriteMethod::RingLinked => "ring-linked",
-            WriteMethod::Ring2 => "ring-2",
-            WriteMethod::Ring4 => "ring-4",
-            WriteMethod::TokioUring => "tokio-uring",
+            WriteMethod::Fdatasync => ("fdatasync", "pwrite, then fdatasync"),
+            WriteMethod::Dsync => ("dsync", "pwritev2 with RWF_DSYNC through the page cache"),
+            WriteMethod::DirectDsync => ("direct-dsync", "pwritev2 with O_DIRECT and RWF_DSYNC"),
+            WriteMethod::Ring => ("ring", "io_uring, one O_DIRECT write with RWF_DSYNC"),
+            WriteMethod::RingLinked => ("ring-linked", "io_uring, an O_DIRECT write linked to an fsync"),
+            WriteMethod::Ring2 => ("ring-2", "like ring, two writes at a time"),
+            WriteMethod::Ring4 => ("ring-4", "like ring, four writes at a time"),
+            WriteMethod::TokioUring => {
+                ("tokio-uring", "tokio-uring, one write to a file opened with O_DIRECT and O_DSYNC")
+            }
         }
     }
 
-    pub(crate) fn about(self) -> &'static str {
-        match self {
-            WriteMethod::Fdatasync => "pwrite, then fdatasync",
-            WriteMethod::Dsync => "pwritev2 with RWF_DSYNC through the page cache",
-            WriteMethod::DirectDsync => "pwritev2 with O_DIRECT and RWF_DSYNC",
-            WriteMethod::Ring => "io_uring, one O_DIRECT write with RWF_DSYNC",
-            WriteMethod::RingLinked => "io_uring, an O_DIRECT write linked to an fsync",
-            WriteMethod::Ring2 => "like ring, two writes at a time",
-            WriteMethod::Ring4 => "like ring, four writes at a time",
-            WriteMethod::TokioUring => "tokio-uring, one write to a file opened with O_DIRECT and O_DSYNC",
-        }
-    }
-
-    /// Converts a sync method of the log. Returns `None` for [`Method::Auto`].
-    pub(crate) fn from_log_method(method: Method) -> Option<WriteMethod> {
-        match method {
-            Method::Auto => None,
-            Method::Ring => Some(WriteMethod::Ring),
-            Method::DirectDsync => Some(WriteMethod::DirectDsync),
-            Method::Dsync => Some(WriteMethod::Dsync),
-            Method::Fdatasync => Some(WriteMethod::Fdatasync),
-        }
-    }
-
-    pub(super) fn is_log_method(self) -> bool {
-        matches!(
-            self,
-            WriteMethod::Fdatasync | WriteMethod::Dsync | WriteMethod::DirectDsync | WriteMethod::Ring
-        )
+    /// `None` if the log cannot use this method.
+    pub(super) fn log_method(self) -> Option<Method> {
+        WriteMethod::OF_LOG.into_iter().find_map(|(way, method)| (way == self).then_some(method))
     }
 
     /// The number of writes in flight.
@@ -168,33 +156,25 @@ impl Writer {
         if way.is_direct() {
             DirectIo::enable(&file)?;
         }
-        match way {
+        let writer = match way {
             WriteMethod::Fdatasync | WriteMethod::Dsync | WriteMethod::DirectDsync => {
                 let mut own = AlignedBuffer::new(bytes.len());
                 own.as_mut_slice().copy_from_slice(bytes);
-                Ok(Writer::Calls { way, file, bytes: own })
+                return Ok(Writer::Calls { way, file, bytes: own });
             }
             WriteMethod::Ring | WriteMethod::RingLinked | WriteMethod::Ring2 | WriteMethod::Ring4 => {
                 let sync =
                     if way == WriteMethod::RingLinked { RingSync::LinkedFsync } else { RingSync::Dsync };
-                let depth = way.depth();
-                let ring = RingWriter::new(OwnedFd::from(file), bytes, depth, sync);
-                let ring = ring.map_err(|error| format!("io_uring: {error}"))?;
-                Ok(Writer::Ring { ring: Box::new(ring), depth })
+                let ring = RingWriter::new(OwnedFd::from(file), bytes, way.depth(), sync);
+                ring.map(|ring| Writer::Ring { ring: Box::new(ring), depth: way.depth() })
             }
-            WriteMethod::TokioUring => Ok(Writer::Tokio(
-                TokioWriter::new(file, bytes).map_err(|error| format!("io_uring: {error}"))?,
-            )),
-        }
+            WriteMethod::TokioUring => TokioWriter::new(file, bytes).map(Writer::Tokio),
+        };
+        writer.map_err(|error| format!("io_uring: {error}"))
     }
 
     /// Writes `length` bytes durably at each offset.
-    pub(super) fn visit(
-        &mut self,
-        offsets: impl Iterator<Item = u64>,
-        length: usize,
-        bounds: Bounds,
-    ) -> io::Result<Visit> {
+    pub(super) fn visit(&mut self, offsets: &[u64], length: usize, bounds: Bounds) -> io::Result<Visit> {
         match self {
             Writer::Calls { way, file, bytes } => {
                 calls(*way, file, &bytes.as_slice()[..length], offsets, bounds)
@@ -205,15 +185,9 @@ impl Writer {
     }
 }
 
-fn calls(
-    way: WriteMethod,
-    file: &File,
-    bytes: &[u8],
-    offsets: impl Iterator<Item = u64>,
-    bounds: Bounds,
-) -> io::Result<Visit> {
+fn calls(way: WriteMethod, file: &File, bytes: &[u8], offsets: &[u64], bounds: Bounds) -> io::Result<Visit> {
     let mut recorder = VisitRecorder::new(bounds);
-    for offset in offsets.take(bounds.writes + 1) {
+    for &offset in offsets {
         let before = Instant::now();
         let written = if way == WriteMethod::Fdatasync {
             let written = rustix::io::pwrite(file, bytes, offset)?;
@@ -235,18 +209,16 @@ fn calls(
 fn in_flight(
     ring: &mut RingWriter,
     depth: u16,
-    mut offsets: impl Iterator<Item = u64>,
+    offsets: &[u64],
     length: usize,
     bounds: Bounds,
 ) -> io::Result<Visit> {
     let mut recorder = VisitRecorder::new(bounds);
     let mut started: Vec<Option<Instant>> = vec![None; usize::from(depth)];
-    let mut pending = 0;
-    for slot in 0..depth {
-        if let Some(offset) = offsets.next() {
-            ring.start(slot, offset, length)?;
-            pending += 1;
-        }
+    let (mut offsets, mut pending) = (offsets.iter().copied(), 0);
+    for (slot, offset) in (0..depth).zip(&mut offsets) {
+        ring.start(slot, offset, length)?;
+        pending += 1;
     }
     let mut failed = None;
     while pending > 0 {
@@ -294,16 +266,11 @@ impl TokioWriter {
         Ok(TokioWriter { file: tokio_uring::fs::File::from_std(file), memory, start, runtime })
     }
 
-    pub(super) fn visit(
-        &mut self,
-        offsets: impl Iterator<Item = u64>,
-        length: usize,
-        bounds: Bounds,
-    ) -> io::Result<Visit> {
+    pub(super) fn visit(&mut self, offsets: &[u64], length: usize, bounds: Bounds) -> io::Result<Visit> {
         let TokioWriter { file, memory, start, runtime } = self;
         runtime.block_on(async {
             let mut recorder = VisitRecorder::new(bounds);
-            for offset in offsets.take(bounds.writes + 1) {
+            for &offset in offsets {
                 let chunk = std::mem::take(memory).slice(*start..*start + length);
                 let before = Instant::now();
                 let (written, chunk) = file.write_at(chunk, offset).submit().await;

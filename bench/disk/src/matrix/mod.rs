@@ -30,7 +30,7 @@ use rustix::io::Errno;
 use wal::OsIo;
 
 use super::phase::{Context, Cost, Settings};
-use crate::runner::scramble;
+use crate::runner::noise;
 pub(crate) use methods::WriteMethod;
 use methods::{Bounds, Visit, Writer};
 pub(crate) use results::{Cell, Extents, Matrix, ProbePick};
@@ -61,15 +61,14 @@ pub(crate) fn run(context: &Context) -> Result<Matrix> {
     let settings = &context.settings;
     let scratch = context.dir.scratch_dir("matrix")?;
     let probe = wal::probe(scratch.path(), &OsIo::new(), Instant::now);
-    let generator = ChaCha8Rng::seed_from_u64(SEED);
-    let mut all = Rounds::prepare(scratch.path(), generator);
+    let mut all = Rounds::prepare(scratch.path(), ChaCha8Rng::seed_from_u64(SEED));
     let started = Instant::now();
     let time = settings.scaled(TIME);
     let max = rounds(settings);
     let mut done = 0;
     // A slow disk gets fewer rounds, but at least one.
     while done < max && (done == 0 || started.elapsed() < time) {
-        let visit_time = time / (MIN_ROUNDS * all.cells()) as u32;
+        let visit_time = time / (MIN_ROUNDS * all.cell_samples.len()) as u32;
         all.round(done, visit_time, &context.stop)?;
         done += 1;
         if done == 1 || done % 10 == 0 {
@@ -78,8 +77,7 @@ pub(crate) fn run(context: &Context) -> Result<Matrix> {
     }
     let mut matrix = Matrix { seed: SEED, rounds: done, cells: all.results(), picked: None };
     matrix.picked = Some(ProbePick::of(&probe, &matrix));
-    if let Some(best) = matrix.find(Extents::Written, WriteMethod::DirectDsync, 4096).and_then(Cell::measured)
-    {
+    if let Some(best) = matrix.measured(Extents::Written, WriteMethod::DirectDsync, 4096) {
         note(format_args!("matrix: 4 KiB, written space, direct-dsync: {}", micros(best.median_us)));
     }
     Ok(matrix)
@@ -145,27 +143,15 @@ impl Rounds {
                 files.push(TestFile::create(dir, extents, direct));
                 let test_file = files.len() - 1;
                 for way in WriteMethod::ALL.into_iter().filter(|way| way.is_direct() == direct) {
-                    for bytes in SIZES {
-                        cell_samples.push(CellSamples {
-                            extents,
-                            way,
-                            bytes,
-                            test_file,
-                            medians: Vec::new(),
-                            rates: Vec::new(),
-                            latencies: Latencies::new(),
-                            unsupported: None,
-                        });
-                    }
+                    cell_samples.extend(SIZES.map(|bytes| {
+                        let (medians, rates, latencies, unsupported) = Default::default();
+                        CellSamples { extents, way, bytes, test_file, medians, rates, latencies, unsupported }
+                    }));
                 }
             }
         }
-        let bytes = pattern(SIZES[SIZES.len() - 1]);
+        let bytes = noise(SIZES[SIZES.len() - 1]);
         Rounds { cell_samples, files, writers: Writers { open: HashMap::new(), bytes }, generator }
-    }
-
-    fn cells(&self) -> usize {
-        self.cell_samples.len()
     }
 
     /// Visits every cell once.
@@ -214,7 +200,7 @@ fn visit(
     let writer = writer.as_mut().map_err(|why| why.clone())?;
     let offsets = test_file.offsets(bounds.writes + unmeasured_writes(samples.way), samples.bytes);
     let offsets = offsets.map_err(|error| error.to_string())?;
-    writer.visit(offsets.into_iter(), samples.bytes, bounds).map_err(|error| reason(&error, samples))
+    writer.visit(&offsets, samples.bytes, bounds).map_err(|error| reason(&error, samples))
 }
 
 /// Explains why a write failed.
@@ -289,14 +275,11 @@ impl TestFile {
             return Err("direct writes into preallocated space are not safe on this file system".to_owned());
         }
         let mut test_file = TestFile { path, file, extents, bytes, next: 0 };
-        let made = match extents {
-            Extents::Written => test_file.fill(),
-            Extents::Unwritten | Extents::Sparse => test_file.reset(),
-        };
-        made.map_err(|error| match extents {
-            Extents::Unwritten => format!("fallocate: {error}"),
-            Extents::Written | Extents::Sparse => error.to_string(),
-        })?;
+        match extents {
+            Extents::Written => test_file.fill().map_err(|error| error.to_string())?,
+            Extents::Unwritten => test_file.reset().map_err(|error| format!("fallocate: {error}"))?,
+            Extents::Sparse => test_file.reset().map_err(|error| error.to_string())?,
+        }
         Ok(test_file)
     }
 
@@ -320,7 +303,7 @@ impl TestFile {
 
     /// Writes nonzero data, which no file system can store as a hole.
     fn fill(&self) -> io::Result<()> {
-        let chunk = pattern(CHUNK_BYTES);
+        let chunk = noise(CHUNK_BYTES);
         for offset in (0..self.bytes).step_by(CHUNK_BYTES) {
             self.file.write_all_at(&chunk, offset)?;
         }
@@ -339,13 +322,6 @@ impl TestFile {
         }
         self.file.sync_all()
     }
-}
-
-/// Incompressible bytes.
-fn pattern(bytes: usize) -> Vec<u8> {
-    let mut pattern = vec![0; bytes];
-    scramble(&mut pattern, 1);
-    pattern
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use wal::{Method, Probe};
 
 use super::{SIZES, WriteMethod};
-use crate::terminal::{capitalize, wrapped};
+use crate::terminal::{capitalize, paragraph};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Matrix {
@@ -96,6 +96,10 @@ impl Matrix {
     pub(crate) fn find(&self, extents: Extents, way: WriteMethod, bytes: usize) -> Option<&Cell> {
         self.cells.iter().find(|cell| cell.extents == extents && cell.way == way && cell.bytes == bytes)
     }
+
+    pub(super) fn measured(&self, extents: Extents, way: WriteMethod, bytes: usize) -> Option<&Measured> {
+        self.find(extents, way, bytes)?.measured()
+    }
 }
 
 /// Compares the sync method that the log's startup probe picks with the matrix.
@@ -111,7 +115,6 @@ pub(crate) struct ProbePick {
 }
 
 const PROBED_BYTES: usize = 4096;
-const LOG_METHODS: [Method; 4] = [Method::DirectDsync, Method::Dsync, Method::Fdatasync, Method::Ring];
 /// The probe's own margin, within which its order of preference decides.
 const MARGIN: f64 = 0.10;
 
@@ -119,17 +122,14 @@ impl ProbePick {
     /// The method for the rest of the run: the probe's pick, unless the matrix found a clearly faster one.
     pub(crate) fn method(&self) -> Option<Method> {
         let way = if self.agrees { self.way } else { self.fastest.or(self.way) };
-        LOG_METHODS.into_iter().find(|&method| way.is_some() && WriteMethod::from_log_method(method) == way)
+        way?.log_method()
     }
 
     pub(crate) fn of(probe: &Probe, matrix: &Matrix) -> ProbePick {
-        let way = WriteMethod::from_log_method(probe.picked);
-        let cell = |way| matrix.find(Extents::Written, way, PROBED_BYTES).and_then(Cell::measured);
-        let measured = LOG_METHODS
-            .into_iter()
-            .filter_map(WriteMethod::from_log_method)
-            .filter_map(|way| Some((way, *cell(way)?)));
-        let mut measured: Vec<(WriteMethod, Measured)> = measured.collect();
+        let way = WriteMethod::ALL.into_iter().find(|way| way.log_method() == Some(probe.picked));
+        let cell = |way| matrix.measured(Extents::Written, way, PROBED_BYTES);
+        let mut measured =
+            Vec::from_iter(WriteMethod::OF_LOG.iter().filter_map(|&(way, _)| Some((way, *cell(way)?))));
         measured.sort_by(|a, b| a.1.median_us.total_cmp(&b.1.median_us));
         let fastest = measured.first().copied();
         // The runner-up, if its interval overlaps that of the winner.
@@ -185,21 +185,16 @@ pub(super) struct Estimate {
 /// The median of independent values, with a confidence interval from order statistics. For any distribution, the number
 /// of values below the true median is binomial with p = 0.5. Returns `None` if there are no values.
 pub(super) fn estimate(values: &[f64]) -> Option<Estimate> {
-    let mut sorted = values.to_vec();
+    let (median, count, mut sorted) = (bench::measure::median(values)?, values.len(), values.to_vec());
     sorted.sort_by(f64::total_cmp);
-    let (&first, &last) = (sorted.first()?, sorted.last()?);
-    let count = sorted.len();
-    let median = bench::measure::median(values)?;
     // Narrow the interval from both ends while it keeps the confidence level.
-    let mut widest = Estimate { median, low: first, high: last, coverage: coverage(count, 1) };
-    for rank in 2..=count / 2 {
-        let covered = coverage(count, rank);
-        if covered < CONFIDENCE {
-            break;
-        }
-        widest = Estimate { median, low: sorted[rank - 1], high: sorted[count - rank], coverage: covered };
-    }
-    Some(widest)
+    let rank = (2..=count / 2).take_while(|rank| coverage(count, *rank) >= CONFIDENCE).last().unwrap_or(1);
+    Some(Estimate {
+        median,
+        low: sorted[rank - 1],
+        high: sorted[count - rank],
+        coverage: coverage(count, rank),
+    })
 }
 
 /// The confidence level of the interval from the `rank`-th smallest to the `rank`-th largest of `count` values.
@@ -227,17 +222,14 @@ pub(crate) fn table(matrix: &Matrix) -> String {
     let mut out = "Durable write methods: the median latency in microseconds, and the margin of\nits confidence interval in \
          percent.\n"
         .to_owned();
-    wrapped(&intervals(matrix), 80).iter().for_each(|line| out += &format!("{line}\n"));
+    out += &paragraph(&intervals(matrix));
     let mut reasons: Vec<&str> = Vec::new();
     for extents in Extents::ALL {
         out += &format!("\n{}\n{:<14}", extents.title(), "");
         SIZES.iter().for_each(|&bytes| out += &format!("{:>11}", head(bytes)));
         out += "\n";
         for way in WriteMethod::ALL {
-            out += &format!(
-                "{:<14}",
-                format!("{}{}", if way.is_log_method() { "+ " } else { "  " }, way.name())
-            );
+            out += &format!("{} {:<12}", if way.log_method().is_some() { '+' } else { ' ' }, way.name());
             for bytes in SIZES {
                 let text = match matrix.find(extents, way, bytes).map(|cell| &cell.outcome) {
                     Some(Outcome::Measured(found)) => cell_text(found),
@@ -257,23 +249,18 @@ pub(crate) fn table(matrix: &Matrix) -> String {
     }
     out += "+ methods that the log can use (--method; the server's --wal-sync-method)\n";
     for (index, why) in reasons.iter().enumerate() {
-        let text = format!("[{}] not possible: {why}", index + 1);
-        wrapped(&text, 80).iter().for_each(|line| out += &format!("{line}\n"));
+        out += &paragraph(&format!("[{}] not possible: {why}", index + 1));
     }
-    let rates: Vec<String> =
-        [WriteMethod::DirectDsync, WriteMethod::Ring, WriteMethod::Ring2, WriteMethod::Ring4]
-            .into_iter()
-            .filter_map(|way| {
-                let found = matrix.find(Extents::Written, way, 4096)?.measured()?;
-                Some(format!("{} {}", way.name(), number(found.per_second.round())))
-            })
-            .collect();
+    let rate = |way: WriteMethod| {
+        let found = matrix.measured(Extents::Written, way, 4096)?;
+        Some(format!("{} {}", way.name(), number(found.per_second.round())))
+    };
+    let ways = [WriteMethod::DirectDsync, WriteMethod::Ring, WriteMethod::Ring2, WriteMethod::Ring4];
+    let rates = Vec::from_iter(ways.into_iter().filter_map(rate));
     if !rates.is_empty() {
         out += &format!("\nDurable writes of 4 KiB per second, written space:\n  {}\n", rates.join(", "));
     }
-    if let Some(picked) = &matrix.picked {
-        wrapped(&capitalize(&picked.text), 80).iter().for_each(|line| out += &format!("{line}\n"));
-    }
+    out.extend(matrix.picked.iter().map(|picked| paragraph(&capitalize(&picked.text))));
     out
 }
 
@@ -306,18 +293,12 @@ fn intervals(matrix: &Matrix) -> String {
         true => format!("{:.0} %", percent(min)),
         false => format!("{:.0} to {:.0} %", percent(min), percent(max)),
     };
-    match (confident.count(), measured().all(has_interval)) {
-        (0, _) => format!("There are no confidence intervals (~): {of} gave too few samples."),
-        (_, true) => {
-            format!("The intervals come from the medians of {of}, and have a confidence level of {range}.")
-        }
-        (_, false) => {
-            format!(
-                "The intervals come from the medians of {of}, and have a confidence level of {range}. Cells with too \
-                 few samples have none (~)."
-            )
-        }
+    if confident.count() == 0 {
+        return format!("There are no confidence intervals (~): {of} gave too few samples.");
     }
+    let lacking =
+        if measured().all(has_interval) { "" } else { " Cells with too few samples have none (~)." };
+    format!("The intervals come from the medians of {of}, and have a confidence level of {range}.{lacking}")
 }
 
 pub(crate) fn section(matrix: &Matrix) -> Section {
@@ -325,22 +306,20 @@ pub(crate) fn section(matrix: &Matrix) -> Section {
         Some(picked) => capitalize(&picked.text),
         None => "Durable write methods".to_owned(),
     };
-    let mut section = Section::new("matrix", title).with(
+    let section = Section::new("matrix", title).with(
         "Each cell is one method and one write size. Each round measures all cells in a new order, so other work on \
          the machine affects them equally. A result is the median of the rounds' medians.",
     );
     let best = |extents, bytes| {
         let found = WriteMethod::ALL.iter().filter(|way| way.depth() == 1);
-        let found =
-            found.filter_map(|&way| Some((way, matrix.find(extents, way, bytes)?.measured()?.median_us)));
+        let found = found.filter_map(|&way| Some((way, matrix.measured(extents, way, bytes)?.median_us)));
         found.min_by(|one, other| one.1.total_cmp(&other.1))
     };
     let mut rows = Vec::new();
     for extents in Extents::ALL {
         for way in WriteMethod::ALL {
             let cell = |bytes| {
-                let found: &Cell = matrix.find(extents, way, bytes)?;
-                let measured = found.measured()?;
+                let measured = matrix.measured(extents, way, bytes)?;
                 let note = match has_interval(measured) {
                     true => format!("{} to {}", micros(measured.low_us), micros(measured.high_us)),
                     false => "~".to_owned(),
@@ -353,12 +332,8 @@ pub(crate) fn section(matrix: &Matrix) -> Section {
             rows.push(MatrixRow { name: way.name().to_owned(), group: extents.title().to_owned(), cells });
         }
     }
-    let picture = report::Matrix {
-        corner: "method".to_owned(),
-        columns: SIZES.map(head).into(),
-        rows,
-        unit: "us".to_owned(),
-    };
+    let picture =
+        report::Matrix { corner: "method".into(), columns: SIZES.map(head).into(), rows, unit: "us".into() };
     let title = match best(Extents::Written, 4096) {
         Some((way, median_us)) => {
             format!("The fastest method for 4 KiB is {}, with {}", way.name(), micros(median_us))
@@ -369,29 +344,23 @@ pub(crate) fn section(matrix: &Matrix) -> Section {
         "Median of one durable write. {} With two or four writes at a time, both latency and throughput are higher.",
         intervals(matrix)
     ));
-    section = section.with(figure);
-    for way in WriteMethod::ALL {
-        let why: Vec<_> = matrix.cells.iter().filter(|cell| cell.way == way).filter_map(reason).collect();
-        if let Some((first, cell)) = why.first() {
-            let of = if why.len() == 1 { head(cell.bytes) } else { format!("{} cells", why.len()) };
-            section = section.with(format!("{}: {of} not possible: {first}.", way.name()).as_str());
-        }
-    }
-    let methods: Vec<_> =
-        WriteMethod::ALL.iter().map(|way| report::Fact::new(way.name(), about(*way))).collect();
-    section.with(methods)
+    let unsupported = WriteMethod::ALL.into_iter().filter_map(|way| unsupported(matrix, way));
+    section.with(figure).with_all(unsupported).with(Vec::from(WriteMethod::ALL.map(about)))
 }
 
-fn about(way: WriteMethod) -> String {
-    let log = if way.is_log_method() { "the log can use it" } else { "the log cannot use it" };
-    format!("{}; {log}", way.about())
+fn about(way: WriteMethod) -> report::Fact {
+    let (name, calls) = way.name_and_calls();
+    let log = if way.log_method().is_some() { "the log can use it" } else { "the log cannot use it" };
+    report::Fact::new(name, format!("{calls}; {log}"))
 }
 
-fn reason(cell: &Cell) -> Option<(&str, &Cell)> {
-    match &cell.outcome {
-        Outcome::NotPossible(why) => Some((why, cell)),
-        Outcome::Measured(_) => None,
-    }
+/// A sentence on the cells of a method that were not possible.
+fn unsupported(matrix: &Matrix, way: WriteMethod) -> Option<String> {
+    let cells =
+        Vec::from_iter(matrix.cells.iter().filter(|cell| cell.way == way && cell.measured().is_none()));
+    let Cell { bytes, outcome: Outcome::NotPossible(why), .. } = cells.first()? else { return None };
+    let of = if cells.len() == 1 { head(*bytes) } else { format!("{} cells", cells.len()) };
+    Some(format!("{}: {of} not possible: {why}.", way.name()))
 }
 
 #[cfg(test)]

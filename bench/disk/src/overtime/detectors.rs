@@ -29,11 +29,8 @@ const MIN_TAIL_SHARE: f64 = 0.3;
 /// The latency of an undisturbed sync in microseconds: the lower quartile of the per-second medians.
 pub(super) fn baseline(seconds: &[&Second]) -> Option<f64> {
     let mut medians = medians(seconds);
-    if medians.is_empty() {
-        return None;
-    }
     medians.sort_by(f64::total_cmp);
-    Some(medians[medians.len() / 4])
+    medians.get(medians.len() / 4).copied()
 }
 
 /// Finds the second that best separates two latency levels, if the slowdown is large and lasting.
@@ -115,23 +112,20 @@ pub(super) fn neighbor(seconds: &[&Second]) -> Option<Finding> {
     }
     let baseline = baseline(seconds)?;
     let limit = (baseline * MIN_TAIL_RATIO).max(MIN_TAIL_US);
-    let mut tails: Vec<f64> = seconds.iter().map(|second| second.p99_us).filter(|&p99| p99 > limit).collect();
+    let tails: Vec<f64> = seconds.iter().map(|second| second.p99_us).filter(|&p99| p99 > limit).collect();
     let share = tails.len() as f64 / seconds.len() as f64;
-    if share < MIN_TAIL_SHARE {
-        return None;
-    }
-    tails.sort_by(f64::total_cmp);
-    Some(Finding::Neighbor { share, quiet_us: baseline, p99_us: tails[tails.len() / 2] })
+    (share >= MIN_TAIL_SHARE).then(|| Finding::Neighbor { share, quiet_us: baseline, p99_us: median(&tails) })
 }
 
 fn medians(seconds: &[&Second]) -> Vec<f64> {
     seconds.iter().map(|second| second.p50_us.max(0.1)).collect()
 }
 
+/// The upper one of two middle values, and 0 without values.
 pub(super) fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    sorted[sorted.len() / 2]
+    sorted.get(sorted.len() / 2).copied().unwrap_or(0.0)
 }
 
 // Detects slow writes that recur at regular intervals.
@@ -184,11 +178,9 @@ pub(super) fn find_period(episodes: &[SlowWrite], seconds: &[Second]) -> Option<
     found
 }
 
+/// There are at least [`MIN_EPISODES`].
 fn best(episodes: &[SlowWrite], observed: &impl Fn(f64) -> bool) -> Option<Pattern> {
     let (first, last) = (episodes.first()?.at, episodes.last()?.at);
-    if episodes.len() < MIN_EPISODES {
-        return None;
-    }
     let longest = ((last - first) / (MIN_EPISODES - 1) as f64 * 1.1).min(MAX_PERIOD_S);
     let mut best: Option<(f64, Pattern)> = None;
     let mut period = MIN_PERIOD_S;
@@ -207,12 +199,8 @@ fn best(episodes: &[SlowWrite], observed: &impl Fn(f64) -> bool) -> Option<Patte
 
 /// Returns how well the phases agree, and their mean in seconds.
 fn phase(episodes: &[SlowWrite], period: f64) -> (f64, f64) {
-    let (mut sine, mut cosine) = (0.0, 0.0);
-    for one in episodes {
-        let angle = one.at / period * TAU;
-        sine += angle.sin();
-        cosine += angle.cos();
-    }
+    let angles = || episodes.iter().map(|one| one.at / period * TAU);
+    let (sine, cosine): (f64, f64) = (angles().map(f64::sin).sum(), angles().map(f64::cos).sum());
     let count = episodes.len() as f64;
     (sine.hypot(cosine) / count, sine.atan2(cosine).rem_euclid(TAU) / TAU * period)
 }
@@ -233,7 +221,7 @@ impl Pattern {
         }
         let lengths: Vec<f64> = episodes.iter().filter(|one| self.explains(one)).map(|one| one.ms).collect();
         self.count = met;
-        self.length_ms = if lengths.is_empty() { 0.0 } else { median(&lengths) };
+        self.length_ms = median(&lengths);
         (met >= MIN_EPISODES && met as f64 >= MIN_COVERAGE * f64::from(expected)).then_some(self)
     }
 
@@ -268,7 +256,7 @@ pub(super) fn episodes(
     slow_from: u32,
 ) -> Vec<SlowWrite> {
     let tails: Vec<f64> = seconds.iter().filter(|one| one.doubt.is_none()).map(|one| one.p99_us).collect();
-    let tail_us = if tails.is_empty() { 0.0 } else { median(&tails) };
+    let tail_us = median(&tails);
     let shortest =
         MIN_STALL_MS.max(quiet_us * MIN_BASELINE_RATIO / 1e3).max(tail_us * MIN_STALL_TAIL_RATIO / 1e3);
     let is_unreliable = |at: u32| {

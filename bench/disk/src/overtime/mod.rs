@@ -22,12 +22,12 @@ mod tests;
 
 use std::time::Duration;
 
-use bench::measure::report::{Block, Figure, HeatMap, Line, Lines, Scale, Section, Span as PageSpan};
+use bench::measure::report::{Block, Figure, HeatMap, Line, Lines, Section, Span};
 use bench::measure::units::{micros, percent, rounded};
 use bench::measure::{Latencies, PauseMonitor, Pauses, Progress, Result, Timeline, Tone};
 use serde::{Deserialize, Serialize};
 
-use crate::commit::{Interference, Knee, Load, Second, SlowWrite, Span, TestLog, load_cost};
+use crate::commit::{Interference, Knee, Load, Second, SlowWrite, TestLog, load_cost, rate_below};
 use crate::neighbors::Neighbors;
 use crate::phase::{Context, Cost, Settings};
 use crate::terminal::capitalize;
@@ -175,10 +175,6 @@ const STEADY_TIME: Duration = Duration::from_secs(60);
 const MIN_TIME: Duration = Duration::from_secs(2);
 /// The load, as a share of the knee.
 const KNEE_SHARE: f64 = 0.5;
-/// In records per second. No control plane needs more, and at higher rates the CPU becomes the bottleneck.
-const MAX_RATE: f64 = 20_000.0;
-/// Used if no knee is known.
-const DEFAULT_RATE: f64 = 200.0;
 /// The maximum number of slow writes stored in a report.
 const MAX_SLOW_WRITES: usize = 1_000;
 
@@ -267,14 +263,14 @@ pub(crate) fn cost(settings: &Settings) -> Cost {
 pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> Result<OverTime> {
     let time = context.settings.scaled(STEADY_TIME).max(MIN_TIME);
 
-    let rate = knee.map_or(DEFAULT_RATE, |knee| (knee.per_second * KNEE_SHARE).min(MAX_RATE));
+    let rate = rate_below(knee, KNEE_SHARE);
     let mut progress = Progress::new(1);
     progress.stage(&format!("steady load, {} records/s", rounded(rate)));
 
     log.series.phase("time");
     log.series.is_steady = true;
     let (monitor, neighbors) = (PauseMonitor::start(), Neighbors::watch(context.dir.path()));
-    let result = log.run_load(Load::PerSecond(rate), time, &context.stop, &mut progress)?;
+    let (result, steady) = log.run_load(Load::PerSecond(rate), time, &context.stop, &mut progress)?;
     let pauses = Some(monitor.pauses());
     let seconds = log.series.seconds.clone();
     let mut long = log.series.long();
@@ -284,7 +280,7 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
     Ok(OverTime {
         rate,
         achieved: result.achieved,
-        steady: result.timeline,
+        steady,
         sync: result.sync,
         syncs: log.series.timeline.clone(),
         spans: log.series.spans(),
@@ -299,15 +295,10 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
 // Renders the results of the `time` phase as text and as an HTML section.
 
 pub(crate) fn table(time: &OverTime) -> String {
-    let latency = time.steady.total().summary();
+    let (rate, seconds) = (rounded(time.rate), time.steady.len());
+    let [p50, p99, p999, max] = time.steady.total().texts([0.5, 0.99, 0.999, 1.0]);
     let mut text = format!(
-        "Over time: {} records/s for {} s, p50 {}, p99 {}, p99.9 {}, max {}\n",
-        rounded(time.rate),
-        time.steady.len(),
-        micros(latency.p50_us),
-        micros(latency.p99_us),
-        micros(latency.p999_us),
-        micros(latency.max_us)
+        "Over time: {rate} records/s for {seconds} s, p50 {p50}, p99 {p99}, p99.9 {p999}, max {max}\n"
     );
     for line in finding_lines(time).into_iter().chain(conditions(time)) {
         text += &format!("  {line}\n");
@@ -340,16 +331,15 @@ fn reservation(time: &OverTime) -> Option<&'static str> {
 /// Describes how other activity on the machine affected the measurement.
 fn conditions(time: &OverTime) -> Vec<String> {
     let reasons = [
-        (Interference::CpuMissing, "this program waited for a CPU, so the findings ignore those seconds"),
-        (
-            Interference::OthersWrote,
-            "other processes wrote to the device, so the findings ignore those seconds",
-        ),
+        (Interference::CpuMissing, "this program waited for a CPU"),
+        (Interference::OthersWrote, "other processes wrote to the device"),
     ];
     let shares = reasons.into_iter().map(|(doubt, text)| (time.unreliable(doubt), text));
     shares
         .filter(|(share, _)| *share > 0.0)
-        .map(|(share, text)| format!("in {} of the seconds {text}", percent(share)))
+        .map(|(share, text)| {
+            format!("in {} of the seconds {text}, so the findings ignore those seconds", percent(share))
+        })
         .chain(time.neighbors.iter().map(|name| format!("a neighbor: {name} wrote to the same disk")))
         .chain(time.pause_warning())
         .collect()
@@ -361,72 +351,38 @@ pub(crate) fn section(time: &OverTime) -> Section {
         [one] => format!("Over time: {}", headline(one)),
         [one, more @ ..] => format!("Over time: {}, and {} more", headline(one), more.len()),
     };
-    let mut section = Section::new("time", title);
-    section.blocks.extend(time.findings.iter().map(|finding| Block::Note(Tone::Warn, finding.text())));
-    section.blocks.extend(conditions(time).into_iter().map(Block::from));
-    let spans: Vec<PageSpan> = time
-        .spans
-        .iter()
-        .map(|span| PageSpan { from: span.from, to: span.to, label: span.name.clone() })
-        .collect();
-    let whole = HeatMap { timeline: time.syncs.clone(), spans: spans.clone() };
-    let steady = HeatMap { timeline: time.steady.clone(), ..HeatMap::default() };
-    let line = |name: &str, value: fn(&Second) -> f64| Line {
-        name: name.to_owned(),
-        points: time
-            .seconds
-            .iter()
-            .filter(|second| second.syncs > 0)
-            .map(|second| (f64::from(second.at), value(second)))
-            .collect(),
-    };
-    let lines = Lines {
-        x: "seconds".into(),
-        unit: "us".into(),
-        scale: Scale::Log,
-        lines: vec![
-            line("p50", |second| second.p50_us),
-            line("p99", |second| second.p99_us),
-            line("max", |second| second.max_us),
-        ],
-        spans,
-        ..Lines::default()
-    };
-
-    section
-            .with(
-                Figure::new(
-                    format!(
-                        "Half of the durable writes take at most {}, the longest {}",
-                        micros(time.syncs.total().micros(0.5)),
-                        micros(time.syncs.total().micros(1.0))
-                    ),
-                    whole,
-                )
-                .caption("Every durable write of the run. Each column is a second; the darker, the more writes took that long."),
-            )
-            .with(
-                Figure::new(level_title(time), lines)
-                    .caption("Durable writes of small batches, by the second."),
-            )
-            .with(
-                Figure::new(
-                    format!(
-                        "At a steady {} records/s, the p99 is {}",
-                        rounded(time.rate),
-                        micros(time.steady.total().micros(0.99))
-                    ),
-                    steady,
-                )
-                .caption("Record latency under the steady load, measured from the scheduled time."),
-            )
+    Section::new("time", title)
+        .with_all(time.findings.iter().map(|finding| Block::Note(Tone::Warn, finding.text())))
+        .with_all(conditions(time))
+        .with_all([whole_run(time), by_second(time), steady_load(time)])
 }
 
-fn level_title(time: &OverTime) -> String {
-    match &time.findings[..] {
-        [] => "The latency by the second".to_owned(),
-        [first, ..] => capitalize(&headline(first)),
-    }
+fn whole_run(time: &OverTime) -> Figure {
+    let [median, longest] = time.syncs.total().texts([0.5, 1.0]);
+    let title = format!("Half of the durable writes take at most {median}, the longest {longest}");
+    let caption = "Every durable write of the run. Each column is a second; the darker, the more writes took that long.";
+    Figure::new(title, HeatMap { timeline: time.syncs.clone(), spans: time.spans.clone() }).caption(caption)
+}
+
+fn by_second(time: &OverTime) -> Figure {
+    let line = |name: &str, value: fn(&Second) -> f64| {
+        let seconds = time.seconds.iter().filter(|second| second.syncs > 0);
+        Line::new(name, seconds.map(|second| (f64::from(second.at), value(second))))
+    };
+    let lines = [line("p50", |it| it.p50_us), line("p99", |it| it.p99_us), line("max", |it| it.max_us)];
+    let title = time.findings.first().map_or("the latency by the second".to_owned(), headline);
+    Figure::new(
+        capitalize(&title),
+        Lines { spans: time.spans.clone(), ..Lines::of_latencies("seconds", lines) },
+    )
+    .caption("Durable writes of small batches, by the second.")
+}
+
+fn steady_load(time: &OverTime) -> Figure {
+    let (rate, p99) = (rounded(time.rate), micros(time.steady.total().micros(0.99)));
+    let picture = HeatMap { timeline: time.steady.clone(), ..HeatMap::default() };
+    Figure::new(format!("At a steady {rate} records/s, the p99 is {p99}"), picture)
+        .caption("Record latency under the steady load, measured from the scheduled time.")
 }
 
 fn headline(finding: &Finding) -> String {

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use base::host::{self, CpuTicks};
-use bench::measure::{Error, Progress, Result, Stop, WalMethod, cpu, note, print_line};
+use bench::measure::{Error, Progress, Result, Stop, cpu, note, print_line};
 use bench::{PutLoad, StageTotals};
 use server::{Config, Flags, Parsed, Server};
 
@@ -149,8 +149,7 @@ fn flags(data_dir: &Path, method: wal::Method) -> Result<Vec<String>> {
     })?;
     let urls = ["listen-client", "advertise-client", "listen-peer"]
         .map(|kind| format!("--{kind}-urls=http://127.0.0.1:0"));
-    let storage =
-        [format!("--data-dir={dir}"), format!("--wal-sync-method={}", WalMethod::from(method).name())];
+    let storage = [format!("--data-dir={dir}"), format!("--wal-sync-method={}", method.name())];
     Ok(storage.into_iter().chain(urls).collect())
 }
 

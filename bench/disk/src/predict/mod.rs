@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use bench::measure::report::{Curve, Figure, Percentiles, Section};
 use bench::measure::units::{counted, micros, number, percent, rounded};
-use bench::measure::{Latencies, Progress, Result, Table, WalMethod};
+use bench::measure::{Latencies, Progress, Result, Table};
 use bench::{PutLoad, Stages};
 use serde::{Deserialize, Serialize};
 
@@ -144,7 +144,7 @@ pub(crate) fn run(
     let dir = context.dir.scratch_dir("member")?;
     // Declared after `dir`, so the member stops before its directory is removed.
     let (mut member, endpoint) = Member::start(dir.path(), method, stop)?;
-    let mut prediction = Prediction { method: WalMethod::from(method).name(), ..Prediction::default() };
+    let mut prediction = Prediction { method: method.name().to_owned(), ..Prediction::default() };
     let one = PutLoad { endpoint, pid: member.pid(), clients: 1, warm_up: Duration::ZERO, time: WARM_UP };
     // A client writes meanwhile, so that the disk regains no credit.
     let deadline = Instant::now() + context.settings.scaled(SETTLE_TIME).min(SETTLE_TIME);
@@ -288,37 +288,35 @@ fn uneven(one: &Puts) -> Option<String> {
     let whole = &one.by_second[..one.by_second.len().saturating_sub(1)];
     let (min, max) = (*whole.iter().min()?, *whole.iter().max()?);
     (max as f64 > min as f64 * UNEVEN_RATIO).then(|| {
-        let clients = counted(one.clients, "client");
-        format!(
-            "Unstable with {clients}: between {} and {} puts per second",
-            rounded(min as f64),
-            rounded(max as f64)
-        )
+        let (clients, [min, max]) =
+            (counted(one.clients, "client"), [min, max].map(|puts| rounded(puts as f64)));
+        format!("Unstable with {clients}: between {min} and {max} puts per second")
     })
 }
 
 pub(crate) fn section(prediction: &Prediction) -> Option<Section> {
     let many = prediction.at(64)?;
     let title = format!("A server reaches {} puts per second with 64 clients", rounded(many.per_second));
-    let mut section = Section::new("prediction", title);
-    if prediction.connections.is_some() {
-        section = section.with("A member ran on this disk in a separate process, under the load of graven-bench put. Each client sends \
-             its next put when the previous one completes. Clients and server share this machine.");
-    }
-    section = section.with(puts(prediction));
+    let text = "A member ran on this disk in a separate process, under the load of graven-bench put. Each client sends \
+        its next put when the previous one completes. Clients and server share this machine.";
     let curve =
         |one: &Puts| Some(Curve { name: counted(one.clients, "client"), latencies: one.latency.clone()? });
     let curves = Vec::from_iter(prediction.puts.iter().filter_map(curve));
-    if !curves.is_empty() {
+    let figure = (!curves.is_empty()).then(|| {
         let title = many.latency.as_ref().map_or("Latency of a put".to_owned(), |latency| {
             format!("99 % of the puts of 64 clients take at most {}", micros(latency.micros(0.99)))
         });
-        let picture = Percentiles { curves, ..Percentiles::default() };
-        section = section.with(Figure::new(title, picture).caption(
-            "Latency of a put by percentile, as the client sees it. The percentile axis is logarithmic.",
-        ));
-    }
-    Some(lines(prediction).iter().fold(section, |section, line| section.with(format!("{line}."))))
+        let caption =
+            "Latency of a put by percentile, as the client sees it. The percentile axis is logarithmic.";
+        Figure::new(title, Percentiles { curves, ..Percentiles::default() }).caption(caption)
+    });
+    let section = Section::new("prediction", title).with_all(prediction.connections.map(|_| text));
+    Some(
+        section
+            .with(puts(prediction))
+            .with_all(figure)
+            .with_all(lines(prediction).into_iter().map(|line| line + ".")),
+    )
 }
 
 /// From this utilization on, a thread or the machine is saturated.

@@ -8,8 +8,7 @@ use bench::measure::units::{micros, number};
 use super::results::{Bounds, Doubt, LeftOut, MEASURE, Results, Source, Syncs, worst};
 use crate::document::{Fitness, Judgment, Program, Requirement, Size};
 use crate::verdict::rules::{
-    COMMIT_P99_US, LATENCY_REMEDY, MIN_SAMPLES, P99_US, STALL_REMEDY, STALL_US, SYNC_P99_US, fitness,
-    with_error,
+    COMMIT_P99_US, Finding, LATENCY_REMEDY, MIN_SAMPLES, P99_US, STALL_REMEDY, STALL_US, SYNC_P99_US, fitness,
 };
 use crate::verdict::size;
 
@@ -62,9 +61,6 @@ struct Estimate<'a> {
     write_us: Bounds,
 }
 
-/// A verdict with its cause and remedy.
-type Finding = (Fitness, String, &'static str);
-
 fn estimates(results: &Results, program: Program) -> Vec<Estimate<'_>> {
     let members = Vec::from_iter(results.syncs.iter().filter(|syncs| !syncs.source.is_fio()).cloned());
     let mut all = Vec::new();
@@ -93,7 +89,8 @@ pub(super) fn judge(results: &Results, program: Program, is_graven: bool) -> (Si
         findings.push((Fitness::CouldNotTell, cause, MEASURE));
     }
     let deciding = findings.into_iter().min_by_key(|finding| finding.0 != Fitness::Unfit);
-    let (fitness, cause, remedy) = deciding.unwrap_or((Fitness::Fit, String::new(), ""));
+    let finding = deciding.unwrap_or((Fitness::Fit, String::new(), ""));
+    let fitness = finding.0;
 
     let write_us = [0, 1].map(|end| all.iter().map(|one| one.write_us[end]).fold(0.0, f64::max));
     let longest_us = all.iter().map(|one| one.syncs.longest_us).fold(0.0, f64::max);
@@ -104,17 +101,8 @@ pub(super) fn judge(results: &Results, program: Program, is_graven: bool) -> (Si
     if fitness == Fitness::CouldNotTell {
         demands.iter_mut().filter(|one| one.fitness == Fitness::Unfit).for_each(|one| one.fitness = fitness);
     }
-    let judgment = Judgment {
-        fitness,
-        p99_us: if write_us[1].is_finite() { write_us[1] } else { write_us[0] },
-        longest_us,
-        puts_per_second: None,
-        cause,
-        remedy: remedy.to_owned(),
-        close: false,
-        p99_range_us: None,
-    };
-    (Size { fitness, ..size(program.name(), demands) }, with_error(judgment, write_us))
+    let p99_us = if write_us[1].is_finite() { write_us[1] } else { write_us[0] };
+    (Size { fitness, ..size(program.name(), demands) }, Judgment::new(finding, p99_us, write_us, longest_us))
 }
 
 impl Estimate<'_> {

@@ -40,11 +40,8 @@ pub(crate) fn conclude(
     if !own.is_empty() {
         // A percentile of syncs counts a stall only once, however long it is.
         let allowed_us = thresholds.p99.max(thresholds.p999).map_or(0.0, |bound| bound.as_secs_f64() * 1e6);
-        own.extend(
-            [at_most("longest write", longest_us, STALL_US.max(allowed_us))]
-                .into_iter()
-                .chain(unmet_basics(measurement)),
-        );
+        own.push(at_most("longest write", longest_us, STALL_US.max(allowed_us)));
+        own.extend(unmet_basics(measurement));
         sizes.insert(0, size("your own bounds", own));
     }
     let time = document.over_time.as_ref();

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use bench::measure::report::{Block, Fact, Figure, Line, Lines, Scale, Section, Threshold};
+use bench::measure::report::{Block, Fact, Figure, Line, Lines, Section, Threshold};
 use bench::measure::units::{counted, micros, number};
 use bench::measure::{Cell, Table, Tone};
 
@@ -35,16 +35,8 @@ pub(crate) fn conclude_search(search: &NodeSearch, last: &[Measurement; 2], prog
     summary.extend(show::conditions(own, Kind::Check));
     let timeouts =
         Timeouts::of(own.of(program).sync_p99_us / 1e3, judgments[program as usize].longest_us / 1e3);
-    let [graven, etcd] = judgments.map(Some);
-    Verdict {
-        outcome: sizes[0].fitness,
-        doubts: contradictions(search),
-        sizes: sizes.into(),
-        timeouts,
-        graven,
-        etcd,
-        summary,
-    }
+    let ([graven, etcd], doubts) = (judgments.map(Some), contradictions(search));
+    Verdict { outcome: sizes[0].fitness, doubts, sizes: sizes.into(), timeouts, graven, etcd, summary }
 }
 
 /// The seed and the results of each search.
@@ -140,14 +132,9 @@ fn steps_table(search: &NodeSearch) -> Table {
                 let close = if judgment.close { ", close" } else { "" };
                 let verdict =
                     Cell::new(format!("{mark}{}{close}", judgment.fitness.text()), judgment.fitness.tone());
-                let cells = [
-                    program.name().to_owned(),
-                    (index + 1).to_string(),
-                    number(f64::from(*nodes)),
-                    micros(judgment.p99_us),
-                    micros(judgment.longest_us),
-                ];
-                table.row(cells.map(Cell::from).into_iter().chain([verdict]));
+                let step = [program.name().to_owned(), (index + 1).to_string(), number(f64::from(*nodes))];
+                let cells = step.into_iter().chain([judgment.p99_us, judgment.longest_us].map(micros));
+                table.row(cells.map(Cell::from).chain([verdict]));
             }
         }
     }
@@ -155,11 +142,10 @@ fn steps_table(search: &NodeSearch) -> Table {
 }
 
 pub(super) fn section(search: &NodeSearch) -> Section {
-    let mut section = Section::new("verdict", "The search for the largest cluster");
-    let charts = Program::ALL.into_iter().filter_map(|program| chart(program, search.of(program)));
-    section.blocks.extend(charts.map(Block::from));
-    section.blocks.extend(contradictions(search).into_iter().map(|remark| Block::Note(Tone::Warn, remark)));
-    section.with(steps_table(search))
+    Section::new("verdict", "The search for the largest cluster")
+        .with_all(Program::ALL.into_iter().filter_map(|program| chart(program, search.of(program))))
+        .with_all(contradictions(search).into_iter().map(|remark| Block::Note(Tone::Warn, remark)))
+        .with(steps_table(search))
 }
 
 /// A line for each search. `None` if none has two steps.
@@ -168,14 +154,8 @@ fn chart(program: Program, capacity: &Capacity) -> Option<Figure> {
         name: format!("search {}", index + 1),
         points: by_nodes(search).iter().map(|step| (f64::from(step.nodes), step.judgment.p99_us)).collect(),
     };
-    let lines = Lines {
-        x: "nodes".to_owned(),
-        unit: "us".to_owned(),
-        scale: Scale::Log,
-        lines: capacity.all_searches().iter().enumerate().map(line).collect(),
-        thresholds: vec![Threshold { at: P99_US, label: "bound".to_owned() }],
-        ..Lines::default()
-    };
+    let mut lines = Lines::of_latencies("nodes", capacity.all_searches().iter().enumerate().map(line));
+    lines.thresholds.push(Threshold { at: P99_US, label: "bound".to_owned() });
     let has_line = lines.lines.iter().any(|line| line.points.len() > 1);
     let title = format!("p99 of a write against the nodes: {}", program.name());
     let caption = "A result is below the highest count that was fit, because a real member is mostly slower.";

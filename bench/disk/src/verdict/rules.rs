@@ -29,19 +29,36 @@ pub(crate) const STALL_REMEDY: &str =
     "find what stops the disk (snapshots, backups, a migration, discards), or use a local SSD";
 pub(crate) const LATENCY_REMEDY: &str =
     "use a disk with faster syncs: a local SSD, or a volume with more IOPS";
+const CREDIT_REMEDY: &str =
+    "use a volume whose base rate suffices, without burst credit; `graven-disk endure` finds that rate";
+const CGROUP_REMEDY: &str =
+    "raise the limit of the container or the service (io.max or blkio.throttle), also for the member";
+const UNEVEN_REMEDY: &str =
+    "use a disk that no other machine or container shares, or raise its limits on throughput and IOPS";
 
 /// What "fit" means for all commands. Both latencies are of writes, from their due time.
 pub(crate) fn fitness(p99_us: f64, longest_us: f64) -> Fitness {
     if p99_us > P99_US || longest_us > STALL_US { Fitness::Unfit } else { Fitness::Fit }
 }
 
-/// Adds the model's error to the range of the p99 that the samples allow, and marks a verdict within it as close.
-pub(crate) fn with_error(judgment: Judgment, [low_us, high_us]: [f64; 2]) -> Judgment {
-    let Judgment { p99_us, longest_us, .. } = judgment;
-    let range = [low_us.min(p99_us) / USUAL_ERROR, high_us.max(p99_us * WORST_ERROR)].map(f64::round);
-    let close = judgment.fitness == fitness(p99_us, longest_us)
-        && fitness(range[0], longest_us / USUAL_ERROR) != fitness(range[1], longest_us * USUAL_ERROR);
-    Judgment { close, p99_range_us: range[1].is_finite().then_some(range), ..judgment }
+/// A verdict with its cause and remedy.
+pub(crate) type Finding = (Fitness, String, &'static str);
+
+impl Judgment {
+    /// Adds the model's error to the range of the p99 that the samples allow, and marks a verdict within it as close.
+    pub(crate) fn new(
+        finding: Finding,
+        p99_us: f64,
+        [low_us, high_us]: [f64; 2],
+        longest_us: f64,
+    ) -> Judgment {
+        let range = [low_us.min(p99_us) / USUAL_ERROR, high_us.max(p99_us * WORST_ERROR)].map(f64::round);
+        let close = finding.0 == fitness(p99_us, longest_us)
+            && fitness(range[0], longest_us / USUAL_ERROR) != fitness(range[1], longest_us * USUAL_ERROR);
+        let (fitness, cause, remedy) = (finding.0, finding.1, finding.2.to_owned());
+        let p99_range_us = range[1].is_finite().then_some(range);
+        Judgment { fitness, p99_us, longest_us, puts_per_second: None, cause, remedy, close, p99_range_us }
+    }
 }
 
 pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
@@ -55,9 +72,8 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
         |own_us: f64| own_us.max(shared_us).max(stalled_us).max(figures.slowdown_p99_us) + request_us;
     let p99_us = predict(figures.p99_us);
     let longest_us = figures.longest_us.max(measurement.longest_stall_us).max(p99_us);
-    let doubt = |cause: String, remedy: &'static str| (Fitness::CouldNotTell, (cause, remedy));
-    let (fitness, (cause, remedy)) = if let Some(cause) = &measurement.refused_call {
-        (Fitness::Unfit, (cause.clone(), member_calls::REMEDY))
+    let finding = if let Some(cause) = &measurement.refused_call {
+        (Fitness::Unfit, cause.clone(), member_calls::REMEDY)
     } else if let Some(reason) = &measurement.lost_writes {
         let cause = format!("a power cut can lose acknowledged writes. {}", reason.trim_end_matches('.'));
         let remedy = if measurement.in_memory {
@@ -67,37 +83,26 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
         } else {
             "let syncs flush the disk's cache; `graven-disk honesty check` shows whether they do"
         };
-        (Fitness::Unfit, (cause, remedy))
+        (Fitness::Unfit, cause, remedy)
     } else if measurement.pauses.share > MAX_PAUSED_SHARE {
         let cause = "this program had no CPU for most of the time".to_owned();
-        doubt(cause, "raise its CPU limit, or run it on an idle machine")
+        (Fitness::CouldNotTell, cause, "raise its CPU limit, or run it on an idle machine")
     } else if fitness(p99_us, longest_us) == Fitness::Unfit {
-        (Fitness::Unfit, explain(measurement, program))
+        let (cause, remedy) = explain(measurement, program);
+        (Fitness::Unfit, cause, remedy)
     } else if measurement.syncs_doubted {
-        doubt(
-            "the writes are fast enough, but there is a sign that they are not durable".to_owned(),
-            DOUBT_REMEDY,
-        )
+        let cause = "the writes are fast enough, but there is a sign that they are not durable".to_owned();
+        (Fitness::CouldNotTell, cause, DOUBT_REMEDY)
     } else if figures.writes < MIN_SAMPLES {
-        doubt(format!("{} writes are too few for a p99", figures.writes), SAMPLES_REMEDY)
+        (Fitness::CouldNotTell, format!("{} writes are too few for a p99", figures.writes), SAMPLES_REMEDY)
     } else {
-        (Fitness::Fit, (String::new(), ""))
+        (Fitness::Fit, String::new(), "")
     };
     let running = 1.0 - measurement.rare_stalls_us.iter().sum::<f64>() / all_us;
     let puts_per_second = (figures.put_us > 0.0).then(|| running * 1e6 / (figures.put_us + request_us));
-    let remedy = remedy.to_owned();
-    let judgment = Judgment {
-        fitness,
-        p99_us,
-        longest_us,
-        puts_per_second,
-        cause,
-        remedy,
-        close: false,
-        p99_range_us: None,
-    };
-    let judgment = with_error(judgment, figures.p99_range_us.map_or([p99_us; 2], |range| range.map(predict)));
-    Judgment { close: judgment.close && !measurement.is_never_fit(), ..judgment }
+    let range_us = figures.p99_range_us.map_or([p99_us; 2], |range| range.map(predict));
+    let judgment = Judgment::new(finding, p99_us, range_us, longest_us);
+    Judgment { puts_per_second, close: judgment.close && !measurement.is_never_fit(), ..judgment }
 }
 
 /// The p99 of the wait of a request that arrives at a random moment of `all_us`, if the disk is busy for these periods
@@ -122,61 +127,41 @@ fn explain(measurement: &Measurement, program: Program) -> (String, &'static str
     let needed = bytes(figures.device_bytes_per_second.unwrap_or(figures.bytes_per_second) as u64);
     let stall_us = measurement.longest_stall_us;
     let is_slow = figures.sync_p50_us * [2.0, 4.0][program as usize] > P99_US * 0.6;
-    let credit =
-        "use a volume whose base rate suffices, without burst credit; `graven-disk endure` finds that rate";
     if let Some(limit) = &measurement.reached_io_limit {
-        let cause = format!("a cgroup limits this process to {limit}, and the load reaches that limit");
-        (
-            cause,
-            "raise the limit of the container or the service (io.max or blkio.throttle), also for the member",
-        )
+        (format!("a cgroup limits this process to {limit}, and the load reaches that limit"), CGROUP_REMEDY)
     } else if !measurement.neighbors.is_empty() && !is_slow {
-        let cause = format!(
-            "writes wait for up to {} while other processes use the disk",
-            micros(measurement.graven.longest_us.max(measurement.etcd.longest_us))
-        );
+        let longest = micros(measurement.graven.longest_us.max(measurement.etcd.longest_us));
+        let cause = format!("writes wait for up to {longest} while other processes use the disk");
         (cause, "give the member a disk of its own, or stop those processes and check again")
     } else if stall_us > 8.0 * figures.sync_p50_us && (stall_us > STALL_US || figures.p99_us <= P99_US * 0.9)
     {
         (format!("the disk stalls for up to {}", micros(stall_us)), STALL_REMEDY)
-    } else if let Some(earlier_us) = figures.earlier_sync_us {
-        (
-            format!(
-                "the disk slowed down and stayed so: a sync took {} at first, and then {sync}",
-                micros(earlier_us)
-            ),
-            credit,
-        )
+    } else if let Some(earlier) = figures.earlier_sync_us.map(micros) {
+        let cause =
+            format!("the disk slowed down and stayed so: a sync took {earlier} at first, and then {sync}");
+        (cause, CREDIT_REMEDY)
     } else if figures.slowdown_p99_us > P99_US && figures.p99_us <= P99_US {
         let slow = micros(figures.slowdown_p99_us);
-        (
-            format!("the disk is slow at times: a sync mostly takes {sync}, but then a write takes {slow}"),
-            STALL_REMEDY,
-        )
+        let cause =
+            format!("the disk is slow at times: a sync mostly takes {sync}, but then a write takes {slow}");
+        (cause, STALL_REMEDY)
     } else if measurement.credit_ended && measurement.pauses.share <= MAX_PAUSED_SHARE_FOR_CREDIT {
-        (format!("the disk is fast only while its credit lasts; then the p99 of a sync is {tail}"), credit)
+        let cause = format!("the disk is fast only while its credit lasts; then the p99 of a sync is {tail}");
+        (cause, CREDIT_REMEDY)
     } else if measurement.etcd.sync_p50_us > 3.0 * measurement.etcd.put_us && measurement.etcd.put_us > 0.0 {
         // Syncs are much slower under the load than for one client. The larger writes of etcd show that first.
-        let cause = format!(
-            "the disk is at its limit with {} writes and {needed} a second",
-            number(measurement.writes_per_second)
-        );
+        let writes = number(measurement.writes_per_second);
+        let cause = format!("the disk is at its limit with {writes} writes and {needed} a second");
         (cause, "raise the volume's limits on throughput and IOPS")
     } else if is_slow {
-        let waits = ["the sync before its own", "the sync before its own, and for a backend commit"];
-        (
-            format!("a sync takes {sync}, and a write may also wait for {}", waits[program as usize]),
-            LATENCY_REMEDY,
-        )
+        let commit = ["", ", and for a backend commit"][program as usize];
+        let cause =
+            format!("a sync takes {sync}, and a write may also wait for the sync before its own{commit}");
+        (cause, LATENCY_REMEDY)
     } else {
-        let cause = format!(
-            "the disk is uneven: a sync takes {sync}, but some writes wait for {}",
-            micros(figures.longest_us)
-        );
-        (
-            cause,
-            "use a disk that no other machine or container shares, or raise its limits on throughput and IOPS",
-        )
+        let longest = micros(figures.longest_us);
+        let cause = format!("the disk is uneven: a sync takes {sync}, but some writes wait for {longest}");
+        (cause, UNEVEN_REMEDY)
     }
 }
 

@@ -1,10 +1,10 @@
 //! Renders the verdict as a few lines, a table, an HTML section and the headline of the HTML page.
 
 use bench::measure::report::{
-    Bar, Bars, Fact, Figure, Line, Lines, Scale, Section, Threshold, Verdict as PageVerdict,
+    Bar, Bars, Fact, Figure, Line, Lines, Section, Threshold, Verdict as PageVerdict,
 };
 use bench::measure::units::{bytes, counted, micros, number, rounded};
-use bench::measure::{Align, Cell, Table};
+use bench::measure::{Cell, Table};
 
 use super::nodes;
 use super::rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US};
@@ -105,11 +105,9 @@ pub(crate) fn table(document: &Document, verdict: &Verdict) -> String {
     }
     let mut text =
         format!("Verdict: {}{}\n{}\n", verdict.outcome.text(), scope_text(verdict), demands(verdict));
-    verdict.summary.iter().for_each(|line| text += &format!("{line}\n"));
-    for doubt in &verdict.doubts {
-        text += &format!("  but: {doubt}\n");
-    }
-    timeouts(document, verdict).into_iter().for_each(|line| text += &format!("{line}\n"));
+    let doubts = verdict.doubts.iter().map(|doubt| format!("  but: {doubt}"));
+    let lines = verdict.summary.iter().cloned().chain(doubts).chain(timeouts(document, verdict));
+    text.extend(lines.map(|line| line + "\n"));
     text
 }
 
@@ -136,23 +134,15 @@ fn timeouts(document: &Document, verdict: &Verdict) -> Option<String> {
 }
 
 fn demands(verdict: &Verdict) -> Table {
-    let mut table = Table::new([
-        ("for", Align::Left),
-        ("requirement", Align::Left),
-        ("bound", Align::Right),
-        ("measured", Align::Right),
-        ("", Align::Left),
-    ]);
+    let mut table = Table::labeled(2, ["for", "requirement", "bound", "measured"]).with_label("");
     for size in &verdict.sizes {
         for (number, requirement) in size.demands.iter().enumerate() {
             let name = if number == 0 { size.name.as_str() } else { "" };
-            table.row([
-                Cell::from(name),
-                Cell::from(requirement.what.as_str()),
-                Cell::from(requirement.bound.as_str()),
-                Cell::from(requirement.found_text()),
-                Cell::new(requirement.fitness.text(), requirement.fitness.tone()),
-            ]);
+            let cells =
+                [name, &requirement.what, &requirement.bound, requirement.found_text()].map(Cell::from);
+            table.row(
+                cells.into_iter().chain([Cell::new(requirement.fitness.text(), requirement.fitness.tone())]),
+            );
         }
     }
     table
@@ -174,13 +164,9 @@ pub(crate) fn section(document: &Document, verdict: &Verdict) -> Section {
         let bars = Bars { unit: "us".to_owned(), bars, thresholds, ..Bars::default() };
         section = section.with(Figure::new("p99 of a write", bars));
     }
-    if let Some(check) = document.check.as_ref().filter(|check| !check.timeline.longest_us.is_empty()) {
-        section = section.with(latency_over_time(&check.timeline));
-    }
-    match timeouts(document, verdict) {
-        Some(line) => section.with(line.as_str()),
-        None => section,
-    }
+    let timeline =
+        document.check.as_ref().map(|check| &check.timeline).filter(|all| !all.longest_us.is_empty());
+    section.with_all(timeline.map(latency_over_time)).with_all(timeouts(document, verdict))
 }
 
 fn latency_over_time(timeline: &LongestWaits) -> Figure {
@@ -190,20 +176,13 @@ fn latency_over_time(timeline: &LongestWaits) -> Figure {
             [at, at + 1]
                 .map(|at| (at as f64 * timeline.interval_seconds, if *us > 0.0 { *us } else { f64::NAN }))
         });
-        Line { name: name.clone(), points: points.collect() }
+        Line::new(name, points)
     };
     let mut lines: Vec<Line> = timeline.longest_us.iter().map(line).collect();
     lines.sort_by_key(|line| Program::ALL.iter().all(|program| program.name() != line.name));
     let bounds = [(P99_US, "the p99"), (STALL_US, "every write")];
     let thresholds = bounds.map(|(at, what)| Threshold { at, label: format!("bound for {what}") }).into();
-    let lines = Lines {
-        x: "seconds".into(),
-        unit: "us".into(),
-        scale: Scale::Log,
-        lines,
-        thresholds,
-        ..Lines::default()
-    };
+    let lines = Lines { thresholds, ..Lines::of_latencies("seconds", lines) };
     Figure::new("Latency over time", lines).caption(format!(
         "The longest wait in each {}. A burst uses up the disk's credit, and then the programs take turns.",
         micros(timeline.interval_seconds * 1e6)
@@ -246,21 +225,12 @@ pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
         figures.push(Fact::new("records/s at the knee", rounded(knee.per_second)));
     }
     for puts in document.prediction.iter().flat_map(|prediction| &prediction.puts) {
-        figures.push(Fact::new(
-            format!("puts/s, {}", counted(puts.clients, "client")),
-            rounded(puts.per_second),
-        ));
+        let name = format!("puts/s, {}", counted(puts.clients, "client"));
+        figures.push(Fact::new(name, rounded(puts.per_second)));
     }
-    PageVerdict {
-        tone: verdict.outcome.tone(),
-        headline,
-        reasons: failed
-            .chain(summary.lines().map(str::to_owned))
-            .chain(findings)
-            .chain(verdict.doubts.iter().filter(|doubt| !summary.contains(*doubt)).cloned())
-            .collect(),
-        figures,
-    }
+    let doubts = verdict.doubts.iter().filter(|doubt| !summary.contains(*doubt)).cloned();
+    let reasons = failed.chain(summary.lines().map(str::to_owned)).chain(findings).chain(doubts).collect();
+    PageVerdict { tone: verdict.outcome.tone(), headline, reasons, figures }
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use base::threads::lock;
-use bench::measure::{Error, Result, guard, write_output};
+use bench::measure::{Error, Result, check_outputs, write_output};
 use net::front::http::HttpResponse;
 use net::front::loops::{Listener, Protocols, Security};
 use prometheus::core::Collector;
@@ -56,14 +56,11 @@ pub(super) struct Metrics {
     last_success: Gauge,
     info: IntGaugeVec,
     stall: Duration,
-    /// The values of the `bytes` and `rate` labels.
-    settings: [String; 2],
     started: Mutex<Option<Instant>>,
 }
 
 impl Metrics {
-    /// `settings` are the values of the `bytes` and `rate` labels.
-    pub(super) fn new(dir: &Path, stall: Duration, settings: [String; 2]) -> Metrics {
+    pub(super) fn new(dir: &Path, stall: Duration) -> Metrics {
         let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
         let labels = HashMap::from([("dir".to_owned(), dir.display().to_string())]);
         let options = |name: &str, help: &str| {
@@ -91,15 +88,13 @@ impl Metrics {
             info: registered(&registry, IntGaugeVec::new(info, &["method", "bytes", "rate"])),
             registry,
             stall,
-            settings,
             started: Mutex::new(None),
         }
     }
 
-    /// Publishes the sync method in use.
-    pub(super) fn describe(&self, method: &str) {
-        let [bytes, rate] = &self.settings;
-        self.info.with_label_values(&[method, bytes, rate]).set(1);
+    /// Publishes the sync method in use, and the size and the rate of the writes.
+    pub(super) fn describe(&self, method: &str, bytes: usize, rate: f64) {
+        self.info.with_label_values(&[method, &bytes.to_string(), &rate.to_string()]).set(1);
     }
 
     pub(super) fn begin(&self) {
@@ -183,7 +178,7 @@ impl TextFile {
                 "--textfile {path}: the collector reads only names that end in .prom: give such a name"
             )));
         }
-        guard::check_output("--textfile", path)?;
+        check_outputs([("--textfile", Some(path))])?;
         check_is_ours(path)?;
         Ok(TextFile { path: path.to_owned(), writer: None, failed: Arc::default() })
     }
@@ -258,11 +253,7 @@ mod tests {
     }
 
     fn metrics() -> Arc<Metrics> {
-        Arc::new(Metrics::new(
-            Path::new("/data"),
-            Duration::from_millis(100),
-            [4096.to_string(), 1.to_string()],
-        ))
+        Arc::new(Metrics::new(Path::new("/data"), Duration::from_millis(100)))
     }
 
     fn in_flight(path: &Path) -> f64 {

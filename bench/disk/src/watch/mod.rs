@@ -9,16 +9,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bench::measure::units::micros;
 use bench::measure::{
-    AlignedBuffer, DirOwner, Error, Latencies, Result, Stop, Storage, WalMethod, WorkDir, guard, note,
-    parse_duration, print_line,
+    AlignedBuffer, DirOwner, Error, Latencies, Result, Stop, Storage, WorkDir, guard, note, parse_duration,
+    print_line,
 };
 use clap::{ArgGroup, Args};
 use metrics::{Metrics, TextFile};
 use wal::{Access, File, Io, Method, OsIo};
 
 use crate::Outcome;
+use crate::phase::log_method;
 use crate::runner::check_full_write;
 
 /// Options of `graven-disk watch`.
@@ -44,8 +44,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = parse_duration)]
     pub(crate) stall: Duration,
     /// How writes are made durable.
-    #[arg(long, value_enum, default_value_t)]
-    pub(crate) method: WalMethod,
+    #[arg(long, default_value = "auto", value_parser = log_method())]
+    pub(crate) method: Method,
     /// Allow DIR to be on a tmpfs.
     #[arg(long)]
     pub(crate) allow_tmpfs: bool,
@@ -78,8 +78,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let mut textfile = arguments.textfile.as_deref().map(TextFile::new).transpose()?;
     guard::check_space(&arguments.dir, Probe::file_bytes(arguments.bytes), "free some space")?;
     let stop = Stop::listen()?;
-    let settings = [arguments.bytes.to_string(), arguments.rate.to_string()];
-    let metrics = Arc::new(Metrics::new(&arguments.dir, arguments.stall, settings));
+    let metrics = Arc::new(Metrics::new(&arguments.dir, arguments.stall));
     // Bind first, so that an address in use is rejected before anything is written.
     if let Some(address) = &arguments.listen {
         let bound = metrics::listen(address, Arc::clone(&metrics))?;
@@ -99,13 +98,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     drop(textfile);
     drop(dir);
     let latencies = latencies?;
-    note(format_args!(
-        "graven-disk: {} durable writes: p50 {}, p99 {}, longest {}",
-        latencies.count(),
-        micros(latencies.micros(0.5)),
-        micros(latencies.micros(0.99)),
-        micros(latencies.micros(1.0)),
-    ));
+    let (count, [p50, p99, longest]) = (latencies.count(), latencies.texts([0.5, 0.99, 1.0]));
+    note(format_args!("graven-disk: {count} durable writes: p50 {p50}, p99 {p99}, longest {longest}"));
     Ok(Outcome::Fit)
 }
 
@@ -117,28 +111,22 @@ fn watch(
     stop: &Stop,
 ) -> Result<Latencies> {
     let mut probe = Probe::create(path, arguments)?;
-    metrics.describe(&probe.method());
+    metrics.describe(probe.method().name(), arguments.bytes, arguments.rate);
     let period = Duration::from_secs_f64(1.0 / arguments.rate);
     let mut latencies = Latencies::new();
     let mut due = Instant::now();
     loop {
-        match stop.sleep(due.saturating_duration_since(Instant::now())) {
-            Err(Error::Interrupted) => return Ok(latencies),
-            slept => slept?,
+        if stop.sleep(due.saturating_duration_since(Instant::now())).is_err() {
+            return Ok(latencies);
         }
         metrics.begin();
         let before = Instant::now();
-        match probe.write() {
-            Ok(()) => {
-                let took = before.elapsed();
-                latencies.record(took);
-                metrics.end(Some(took));
-            }
+        let took = probe.write().map(|()| before.elapsed());
+        metrics.end(took.as_ref().ok().copied());
+        match took {
+            Ok(took) => latencies.record(took),
             // Keep running, because disk errors are what the watch is meant to report.
-            Err(error) => {
-                metrics.end(None);
-                note(format_args!("graven-disk: {error}"));
-            }
+            Err(error) => note(format_args!("graven-disk: {error}")),
         }
         due += period;
         let now = Instant::now();
@@ -179,7 +167,7 @@ impl Probe {
     fn create(path: PathBuf, arguments: &Arguments) -> Result<Probe> {
         let mut bytes = AlignedBuffer::new(arguments.bytes);
         bytes.as_mut_slice().fill(0x5a);
-        let requested = arguments.method.method();
+        let requested = arguments.method;
         let mut probe = Probe { path, io: OsIo::new(), requested, file: None, bytes, next: 0 };
         probe.open()?;
         Ok(probe)
@@ -199,9 +187,8 @@ impl Probe {
         Ok(())
     }
 
-    fn method(&self) -> String {
-        let chosen = self.file.as_ref().map(|file| file.chosen().method);
-        WalMethod::from(chosen.unwrap_or(self.requested)).name()
+    fn method(&self) -> Method {
+        self.file.as_ref().map_or(self.requested, |file| file.chosen().method)
     }
 
     /// Makes one durable write. After a failure, it first rewrites the file.

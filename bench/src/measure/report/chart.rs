@@ -46,15 +46,10 @@ fn lines(picture: &Lines, max_ratio: f64) -> Chart {
     Chart { spans: picture.spans.clone(), thresholds: picture.thresholds.clone(), ..chart }
 }
 
-fn latency_lines(x: &str, lines: impl Iterator<Item = Line>) -> Lines {
-    let (x, unit) = (x.to_owned(), "us".to_owned());
-    Lines { x, unit, scale: Scale::Log, lines: lines.collect(), ..Lines::default() }
-}
-
 fn percentiles(picture: &Percentiles) -> Chart {
     let curves = picture.curves.iter();
     let curves = curves.map(|curve| Line { name: curve.name.clone(), points: tail(&curve.latencies) });
-    let picture = Lines { thresholds: picture.thresholds.clone(), ..latency_lines("", curves) };
+    let picture = Lines { thresholds: picture.thresholds.clone(), ..Lines::of_latencies("", curves) };
     let places = picture.lines.iter().flat_map(|line| &line.points).map(|(one_in, _)| *one_in);
     let share = |one_in: f64| (((1.0 - 1.0 / one_in) * 1e6).round() / 1e4).to_string();
     let x = Axis::new("% of requests that were faster", share, Scale::Log, places.chain([1.0, 100.0]));
@@ -74,9 +69,8 @@ fn tail(latencies: &Latencies) -> Vec<Point> {
 
 /// A single series shows p50, p99 and p99.9, and names its knee and its loads. Several series show only p99.
 fn knee(picture: &Knee) -> Chart {
-    let line = |name: &str, loads: &[Load], micros: fn(&Load) -> f64| Line {
-        name: name.to_owned(),
-        points: loads.iter().map(|load| (load.per_second, micros(load))).collect(),
+    let line = |name: &str, loads: &[Load], micros: fn(&Load) -> f64| {
+        Line::new(name, loads.iter().map(|load| (load.per_second, micros(load))))
     };
     let p99: fn(&Load) -> f64 = |load| load.latency.p99_us;
     let curves = match &picture.series[..] {
@@ -87,7 +81,7 @@ fn knee(picture: &Knee) -> Chart {
         ],
         all => all.iter().map(|series| line(&series.name, &series.loads, p99)).collect(),
     };
-    let mut chart = lines(&latency_lines(&picture.unit, curves.into_iter()), 20.0);
+    let mut chart = lines(&Lines::of_latencies(&picture.unit, curves), 20.0);
     let knees = picture.series.iter().filter_map(|series| series.loads.get(series.knee?));
     chart.rings = knees.map(|load| (load.per_second, p99(load))).collect();
     if let [only] = &picture.series[..] {

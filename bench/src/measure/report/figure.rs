@@ -1,6 +1,6 @@
 //! The data of each kind of chart, and its equivalent table for readers who cannot see the chart.
 
-use std::time::Duration;
+use serde::{Deserialize, Serialize};
 
 use crate::measure::latencies::{Latencies, Summary};
 use crate::measure::table::{Table, Tone};
@@ -59,14 +59,15 @@ pub struct Threshold {
 }
 
 /// A labeled time span. One that ends where it starts is a vertical mark.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Span {
+    /// For example `stall` or `rate limit`.
+    #[serde(rename = "name")]
+    pub label: String,
     /// The start, in seconds since the start of the run.
     pub from: f64,
     /// The end, in seconds since the start of the run.
     pub to: f64,
-    /// For example `stall` or `rate limit`.
-    pub label: String,
 }
 
 /// Latency against 1 - percentile, both logarithmic, so each additional nine takes the same width.
@@ -224,6 +225,13 @@ pub struct Line {
     pub points: Vec<(f64, f64)>,
 }
 
+impl Line {
+    /// A line through `points`.
+    pub fn new(name: impl Into<String>, points: impl IntoIterator<Item = (f64, f64)>) -> Line {
+        Line { name: name.into(), points: points.into_iter().collect() }
+    }
+}
+
 pub(super) fn value_text(value: f64, unit: &str) -> String {
     match unit {
         _ if !value.is_finite() => "none".to_owned(),
@@ -280,9 +288,7 @@ impl HeatMap {
         let size = count.div_ceil(max).max(1);
         let part = |from: usize| {
             let (to, mut sum) = (count.min(from + size), Latencies::new());
-            for (nanos, count) in (from..to).flat_map(|index| self.timeline.counts(index)) {
-                sum.record_many(Duration::from_nanos(nanos), count);
-            }
+            sum.record_counts((from..to).flat_map(|index| self.timeline.counts(index)));
             (from as f64 * interval, to as f64 * interval, sum)
         };
         (0..count).step_by(size).map(part).collect()
@@ -313,6 +319,16 @@ impl Bars {
 }
 
 impl Lines {
+    /// A chart with a linear scale.
+    pub fn new(x: &str, unit: &str, lines: impl IntoIterator<Item = Line>) -> Lines {
+        Lines { x: x.to_owned(), unit: unit.to_owned(), lines: Vec::from_iter(lines), ..Lines::default() }
+    }
+
+    /// A chart of microseconds, with a logarithmic scale.
+    pub fn of_latencies(x: &str, lines: impl IntoIterator<Item = Line>) -> Lines {
+        Lines { scale: Scale::Log, ..Lines::new(x, "us", lines) }
+    }
+
     fn table(&self) -> Table {
         let columns = self.lines.iter().map(|line| &line.name);
         let mut table = Table::labeled(1, [&self.x].into_iter().chain(columns));

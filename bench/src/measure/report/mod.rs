@@ -102,6 +102,12 @@ impl Section {
         self.blocks.push(block.into());
         self
     }
+
+    /// Appends any number of blocks, such as an optional one.
+    #[must_use]
+    pub fn with_all(self, blocks: impl IntoIterator<Item = impl Into<Block>>) -> Section {
+        blocks.into_iter().fold(self, Section::with)
+    }
 }
 
 /// An element of a section.

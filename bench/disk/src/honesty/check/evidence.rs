@@ -5,8 +5,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use base::text::count;
 use bench::measure::disks::{Counts, Disk, WriteCache};
-use bench::measure::units::number;
 use bench::measure::{
     AlignedBuffer, BLOCK, DirLocation, DirectIo, Error, Latencies, Result, Root, Stop, Storage, printable,
     virtualization,
@@ -78,11 +78,8 @@ impl Evidence {
 
     /// The current kernel counters of each device.
     pub(super) fn counts(&self) -> Vec<Option<Counts>> {
-        self.devices
-            .iter()
-            .chain(self.below_fuse.iter().flatten())
-            .map(|device| device.disk.counts())
-            .collect()
+        let devices = self.devices.iter().chain(self.below_fuse.iter().flatten());
+        devices.map(|device| device.disk.counts()).collect()
     }
 
     /// Adds the measured latencies and I/O counts.
@@ -98,12 +95,10 @@ impl Evidence {
     }
 
     /// Name and value pairs for the terminal.
-    pub(super) fn figures(&self) -> Vec<(String, String)> {
-        let Probe { copy, direct, sync, syncs, .. } = self.probe;
-        let mut figures = vec![(
-            "machine".to_owned(),
-            self.virtualized.clone().unwrap_or_else(|| "not virtualized".to_owned()),
-        )];
+    pub(super) fn figures(&self) -> Vec<(&str, String)> {
+        let Probe { copy, direct, sync, syncs, calls, .. } = self.probe;
+        let machine = self.virtualized.as_deref().unwrap_or("not virtualized");
+        let mut figures = vec![("machine", machine.to_owned())];
         for device in &self.devices {
             let cache = match device.cache {
                 Cache::Volatile => "a volatile write cache",
@@ -111,39 +106,38 @@ impl Evidence {
                 Cache::Unknown => "write cache unknown",
             };
             let spins = if device.rotational { ", rotational" } else { "" };
-            figures.push((device.name.clone(), format!("{}, {cache}{spins}", device.model)));
-            let counted = match device.counts {
-                Some(Counts { writes, flushes: Some(flushes), .. }) => {
-                    format!("{} writes, {} flushes", number(writes as f64), number(flushes as f64))
-                }
-                Some(Counts { writes, flushes: None, .. }) => {
-                    format!("{} writes; flushes are not counted", number(writes as f64))
-                }
+            figures.push((&device.name, format!("{}, {cache}{spins}", device.model)));
+            let counted = match device.counts.map(|counts| (count(counts.writes), counts.flushes.map(count)))
+            {
+                Some((writes, Some(flushes))) => format!("{writes} writes, {flushes} flushes"),
+                Some((writes, None)) => format!("{writes} writes; flushes are not counted"),
                 None => "no counters".to_owned(),
             };
-            figures.push((String::new(), format!("counted during {syncs} syncs: {counted}")));
-            let Counts { writes, flushes, .. } = device.others;
-            if writes > 0 || flushes.is_some_and(|flushes| flushes > 0) {
-                let (writes, flushes) = (number(writes as f64), number(flushes.unwrap_or(0) as f64));
+            figures.push(("", format!("counted during {syncs} syncs: {counted}")));
+            let others = [device.others.writes, device.others.flushes.unwrap_or(0)];
+            if others != [0, 0] {
+                let [writes, flushes] = others.map(count);
                 figures.push((
-                    String::new(),
+                    "",
                     format!("estimated I/O of other processes: {writes} writes, {flushes} flushes"),
                 ));
             }
         }
-        figures.push(("copy".to_owned(), format!("{} (a write into memory, median)", micros(copy))));
+        figures.push(("copy", format!("{} (a write into memory, median)", micros(copy))));
         let direct = direct.map_or_else(|| "not supported".to_owned(), micros);
-        figures.push(("write".to_owned(), format!("{direct} (4 KiB to the device, no sync)")));
-        figures.push(("sync".to_owned(), format!("{} (4 KiB and fdatasync)", micros(sync))));
-        if let Some(calls) = self.probe.calls {
+        figures.push(("write", format!("{direct} (4 KiB to the device, no sync)")));
+        figures.push(("sync", format!("{} (4 KiB and fdatasync)", micros(sync))));
+        if let Some(calls) = calls {
             let [write, sync, statfs] = [calls.write, calls.sync, calls.statfs].map(micros);
-            let text = format!("write {write}, fdatasync {sync}, statfs {statfs} (lower quartiles)");
-            figures.push(("calls".to_owned(), text));
+            figures.push((
+                "calls",
+                format!("write {write}, fdatasync {sync}, statfs {statfs} (lower quartiles)"),
+            ));
         }
         for service in &self.service_times {
             let time =
                 service.shortest().map(|time| format!("{} (a flush or a durable write)", micros(time)));
-            figures.extend(time.map(|time| (service.disk.name.clone(), time)));
+            figures.extend(time.map(|time| (service.disk.name.as_str(), time)));
         }
         figures
     }
@@ -152,7 +146,7 @@ impl Evidence {
 impl Device {
     fn of(disk: Disk) -> Device {
         let file = |name: &str| disk.read(name);
-        let cache = |word: Option<String>| match word.as_deref() {
+        let cache = match file("queue/write_cache").as_deref() {
             Some(word) if word.starts_with("write back") => Cache::Volatile,
             Some("write through" | "none") => Cache::Safe,
             _ => Cache::Unknown,
@@ -168,7 +162,7 @@ impl Device {
         let model = names.collect::<Vec<_>>().join(" ");
         Device {
             model: if model.is_empty() { "unknown model".to_owned() } else { printable(&model) },
-            cache: cache(file("queue/write_cache")),
+            cache,
             rotational: file("queue/rotational").as_deref() == Some("1"),
             link,
             counts: None,
@@ -369,7 +363,12 @@ impl Intervals {
         let each = before.iter().zip(after).map(|(before, after)| Some(after.as_ref()?.since((*before)?)));
         self.counts = match self.time.is_zero() {
             true => each.collect(),
-            false => self.counts.iter().zip(each).map(|(sum, one)| Some(plus((*sum)?, one?))).collect(),
+            false => self
+                .counts
+                .iter()
+                .zip(each)
+                .map(|(sum, one)| Some((*sum)?.combine(one?, u64::saturating_add)))
+                .collect(),
         };
         self.time += time;
     }
@@ -377,23 +376,8 @@ impl Intervals {
     /// Scales the counts to the duration of `other`. For idle intervals, this estimates the I/O of other processes.
     pub(super) fn scaled_to(&self, other: &Intervals) -> DeviceCounts {
         let times = other.time.as_secs_f64() / self.time.as_secs_f64().max(1e-9);
-        let scaled = |count: u64| (count as f64 * times).round() as u64;
-        let each = self.counts.iter().map(|counts| {
-            counts.map(|counts| Counts {
-                writes: scaled(counts.writes),
-                written_bytes: scaled(counts.written_bytes),
-                flushes: counts.flushes.map(scaled),
-            })
-        });
-        each.collect()
-    }
-}
-
-fn plus(one: Counts, other: Counts) -> Counts {
-    Counts {
-        writes: one.writes + other.writes,
-        written_bytes: one.written_bytes + other.written_bytes,
-        flushes: one.flushes.zip(other.flushes).map(|(one, other)| one + other),
+        let scaled = |count: u64, _| (count as f64 * times).round() as u64;
+        self.counts.iter().map(|counts| counts.map(|counts| counts.combine(counts, scaled))).collect()
     }
 }
 
@@ -403,7 +387,7 @@ mod tests {
     use super::*;
 
     fn counts(writes: u64) -> DeviceCounts {
-        vec![Some(Counts { writes, written_bytes: 0, flushes: Some(2 * writes) }), None]
+        vec![Some(Counts { writes, flushes: Some(2 * writes), ..Counts::default() }), None]
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use base::text::count;
 use bench::measure::disks::WriteCache;
 use bench::measure::{opaque_reason, units};
 
@@ -197,32 +198,24 @@ fn implausible_latency(evidence: &Evidence) -> RuleResult {
     let virtualized = evidence.virtualized.is_some();
     let rotating = evidence.devices.iter().find(|device| device.rotational);
     if let Some(device) = rotating.filter(|_| !virtualized && sync < HALF_ROTATION) {
-        return Some(match device.link {
+        let (result, what, cause) = match device.link {
             Link::Ata | Link::Usb => {
-                let text = format!(
-                    "{} is rotational, and a synced overwrite takes {}, less than half a rotation: the disk \
-                     acknowledges from its cache.",
-                    device.name,
-                    micros(sync)
-                );
-                (Plausibility::Suspicious, text)
+                (Plausibility::Suspicious, "a synced overwrite", "the disk acknowledges from its cache.")
             }
-            _ => {
-                let text = format!(
-                    "{} is rotational, and a sync takes {}, less than half a rotation: a controller acknowledges \
-                     from its cache. That is safe if the cache has a battery.",
-                    device.name,
-                    micros(sync)
-                );
-                (Plausibility::CannotTell, text)
+            Link::Other => {
+                let cause =
+                    "a controller acknowledges from its cache. That is safe if the cache has a battery.";
+                (Plausibility::CannotTell, "a sync", cause)
             }
-        });
+        };
+        let (name, sync) = (&device.name, micros(sync));
+        let text =
+            format!("{name} is rotational, and {what} takes {sync}, less than half a rotation: {cause}");
+        return Some((result, text));
     }
     if evidence.devices.iter().any(|device| device.cache == Cache::Unknown) {
-        return Some((
-            Plausibility::CannotTell,
-            "The kernel does not report whether the device has a volatile cache.".to_owned(),
-        ));
+        let text = "The kernel does not report whether the device has a volatile cache.";
+        return Some((Plausibility::CannotTell, text.to_owned()));
     }
     let volatile = evidence.devices.iter().any(|device| device.cache == Cache::Volatile);
     if let Some(direct) = evidence.probe.direct.filter(|direct| volatile && sync < direct.mul_f64(1.25)) {
@@ -253,39 +246,29 @@ fn implausible_latency(evidence: &Evidence) -> RuleResult {
 }
 
 fn plausible(evidence: &Evidence) -> String {
-    let syncs = evidence.probe.syncs;
-    match evidence.devices.iter().find(|device| device.cache == Cache::Volatile) {
-        Some(device) => {
-            let flushes = device.counts.and_then(|counts| counts.flushes).unwrap_or(0);
-            let write = match evidence.probe.direct {
-                Some(direct) => format!(", longer than a write without it ({})", micros(direct)),
-                None => String::new(),
-            };
-            let others = match device.others.flushes {
-                Some(others @ 1..) => format!(" (about {} of them by other processes)", count(others)),
-                _ => String::new(),
-            };
-            format!(
-                "{syncs} syncs flushed the volatile cache of {} {} times{others}; a sync takes {}{write}.",
-                device.name,
-                count(flushes),
-                micros(evidence.probe.sync)
-            )
-        }
-        None => format!(
+    let (syncs, sync) = (evidence.probe.syncs, micros(evidence.probe.sync));
+    let Some(device) = evidence.devices.iter().find(|device| device.cache == Cache::Volatile) else {
+        return format!(
             "The device has no volatile write cache (it has none, it is off, or it has power-loss protection), so a \
-             completed write is durable; {syncs} syncs wrote to it, each in {}.",
-            micros(evidence.probe.sync)
-        ),
-    }
+             completed write is durable; {syncs} syncs wrote to it, each in {sync}."
+        );
+    };
+    let (name, flushes) = (&device.name, count(device.counts.and_then(|counts| counts.flushes).unwrap_or(0)));
+    let write = match evidence.probe.direct {
+        Some(direct) => format!(", longer than a write without it ({})", micros(direct)),
+        None => String::new(),
+    };
+    let others = match device.others.flushes {
+        Some(others @ 1..) => format!(" (about {} of them by other processes)", count(others)),
+        _ => String::new(),
+    };
+    format!(
+        "{syncs} syncs flushed the volatile cache of {name} {flushes} times{others}; a sync takes {sync}{write}."
+    )
 }
 
 pub(super) fn micros(time: Duration) -> String {
     units::micros(time.as_nanos() as f64 / 1000.0)
-}
-
-fn count(count: u64) -> String {
-    units::number(count as f64)
 }
 
 /// A sync that takes at most this many calls to the file system's process or server has waited for nothing else.
@@ -302,12 +285,8 @@ const MAX_FREE_FLUSH: Duration = Duration::from_micros(500);
 ///
 /// The first sign, as a sentence.
 fn first_doubt(evidence: &Evidence) -> Option<String> {
-    let rules = [known_from_the_layers, missing_below_fuse, free_flush, free_sync];
-    rules.iter().find_map(|rule| rule(evidence))
-}
-
-fn known_from_the_layers(evidence: &Evidence) -> Option<String> {
-    evidence.storage.doubt.clone()
+    let rules = [missing_below_fuse, free_flush, free_sync];
+    evidence.storage.doubt.clone().or_else(|| rules.iter().find_map(|rule| rule(evidence)))
 }
 
 fn missing_below_fuse(evidence: &Evidence) -> Option<String> {

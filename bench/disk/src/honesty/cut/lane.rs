@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use base::files::sync_dir;
-use bench::measure::{AlignedBuffer, WalMethod};
+use bench::measure::AlignedBuffer;
 use wal::{Access, Io, Method, OsIo};
 
 use super::plan::{Lane, Pattern, Sync, mix};
@@ -53,7 +53,7 @@ impl LaneWriter {
         self.open_file(0, Access::Write)?;
         let Some((_, Target::Log(file))) = &self.open else { return Ok(None) };
         let chosen = file.chosen();
-        let method = WalMethod::from(chosen.method).name();
+        let method = chosen.method.name();
         Ok(chosen.refused.map(|why| format!("{}: {why}; using {method} instead", self.lane.name())))
     }
 

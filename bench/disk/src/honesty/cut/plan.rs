@@ -1,5 +1,7 @@
 //! The writes of each lane, as a function of the seed and the sequence number, so that `verify` can recompute them.
 
+use std::collections::BTreeSet;
+
 use bench::measure::{Error, Result};
 
 use super::lane::SECTOR;
@@ -150,30 +152,20 @@ impl Lane {
 
     /// The ranges of write `sequence`, counted from 1. Sequence 0 is the whole initial file of an in-place lane.
     pub(crate) fn write(&self, seed: u64, sequence: u64) -> Vec<BlockRange> {
-        let block = self.block;
+        let block = |file, slot: u64| BlockRange { file, offset: slot * self.block, length: self.block };
         match self.pattern {
-            Pattern::InPlace if sequence == 0 => (0..self.blocks)
-                .map(|slot| BlockRange { file: 0, offset: slot * block, length: block })
-                .collect(),
+            Pattern::InPlace if sequence == 0 => (0..self.blocks).map(|slot| block(0, slot)).collect(),
             _ if sequence == 0 => Vec::new(),
-            Pattern::Append => {
-                let (file, at) = ((sequence - 1) / self.blocks, (sequence - 1) % self.blocks);
-                vec![BlockRange { file, offset: at * block, length: block }]
-            }
+            Pattern::Append => vec![block((sequence - 1) / self.blocks, (sequence - 1) % self.blocks)],
             Pattern::InPlace => {
                 let random = mix(seed ^ mix(u64::from(self.number) << 48 ^ sequence));
                 let ranges = if self.sync.has_explicit_sync() { 1 + random % MAX_RANGES } else { 1 };
-                let mut slots: Vec<u64> =
-                    (0..ranges).map(|range| mix(random ^ range << 32) % self.blocks).collect();
-                slots.sort_unstable();
-                slots.dedup();
-                slots
-                    .into_iter()
-                    .map(|slot| BlockRange { file: 0, offset: slot * block, length: block })
-                    .collect()
+                let slots =
+                    BTreeSet::from_iter((0..ranges).map(|range| mix(random ^ range << 32) % self.blocks));
+                slots.into_iter().map(|slot| block(0, slot)).collect()
             }
-            Pattern::Rename => vec![BlockRange { file: sequence % RENAMED_FILES, offset: 0, length: block }],
-            Pattern::Create => vec![BlockRange { file: sequence, offset: 0, length: block }],
+            Pattern::Rename => vec![block(sequence % RENAMED_FILES, 0)],
+            Pattern::Create => vec![block(sequence, 0)],
         }
     }
 

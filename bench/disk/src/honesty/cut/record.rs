@@ -53,6 +53,19 @@ impl LaneRecord {
     pub(crate) fn acks(&self) -> impl Iterator<Item = &Ack> {
         self.recent.iter()
     }
+
+    fn add(&mut self, ack: &Ack) -> Result<LineStatus, String> {
+        match ack.sequence.checked_sub(self.last) {
+            None | Some(0) => return Ok(LineStatus::Duplicate),
+            Some(1) => self.last = ack.sequence,
+            Some(_) => return Err(format!("gap: write {} is followed by write {}", self.last, ack.sequence)),
+        }
+        self.recent.push_back(*ack);
+        if self.recent.len() > MAX_RECENT_ACKS {
+            self.recent.pop_front();
+        }
+        Ok(LineStatus::New)
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -73,29 +86,32 @@ impl Runs {
         self.iter().filter(move |other| other.number > than.number && place(other) == place(than))
     }
 
-    /// Validates a line against the earlier lines, and reports whether it is a duplicate.
-    fn check(&self, line: &Line) -> Result<LineStatus, String> {
-        let known = |run: &u64| self.0.get(run).ok_or_else(|| format!("run {run:016x} was not announced"));
+    /// Validates a line against the earlier lines, and applies it unless it is a duplicate.
+    fn add(&mut self, line: &Line) -> Result<LineStatus, String> {
         match line {
             Line::Run(run) => match self.0.get(&run.id) {
-                None if self.0.len() == MAX_RUNS => Err(TOO_MANY_RUNS.to_owned()),
-                None => Ok(LineStatus::New),
-                Some(found) if found.run == *run => Ok(LineStatus::Duplicate),
-                Some(_) => Err(format!("run {:016x} differs from the recorded run with that id", run.id)),
+                Some(found) if found.run == *run => return Ok(LineStatus::Duplicate),
+                Some(_) => {
+                    return Err(format!("run {:016x} differs from the recorded run with that id", run.id));
+                }
+                None if self.0.len() == MAX_RUNS => return Err(TOO_MANY_RUNS.to_owned()),
+                None => {
+                    let (lanes, number) = (vec![LaneRecord::default(); run.lanes as usize], self.0.len());
+                    self.0.insert(run.id, RecordedRun { run: run.clone(), lanes, ended: false, number });
+                }
             },
             Line::Ack(ack) => {
-                let lanes = &known(&ack.run)?.lanes;
-                let lane =
-                    lanes.get(ack.lane as usize).ok_or_else(|| format!("there is no lane {}", ack.lane))?;
-                match ack.sequence.checked_sub(lane.last) {
-                    None | Some(0) => Ok(LineStatus::Duplicate),
-                    Some(1) => Ok(LineStatus::New),
-                    Some(_) => Err(format!("gap: write {} is followed by write {}", lane.last, ack.sequence)),
-                }
+                let lane = self.announced(ack.run)?.lanes.get_mut(ack.lane as usize);
+                return lane.ok_or_else(|| format!("there is no lane {}", ack.lane))?.add(ack);
             }
-            Line::End(run) => known(run).map(|_| LineStatus::New),
-            _ => Err("this line is not allowed in a record".to_owned()),
+            Line::End(run) => self.announced(*run)?.ended = true,
+            _ => return Err("this line is not allowed in a record".to_owned()),
         }
+        Ok(LineStatus::New)
+    }
+
+    fn announced(&mut self, run: u64) -> Result<&mut RecordedRun, String> {
+        self.0.get_mut(&run).ok_or_else(|| format!("run {run:016x} was not announced"))
     }
 
     /// Copies the state needed to validate `lines`: their runs, without the recent acks.
@@ -106,44 +122,13 @@ impl Runs {
             Line::End(run) => Some(*run),
             _ => None,
         });
-        let bare = |found: &RecordedRun| RecordedRun {
-            run: found.run.clone(),
-            lanes: found
-                .lanes
-                .iter()
-                .map(|lane| LaneRecord { last: lane.last, ..LaneRecord::default() })
-                .collect(),
-            ended: found.ended,
-            number: found.number,
+        let bare = |found: &RecordedRun| {
+            let lanes =
+                found.lanes.iter().map(|lane| LaneRecord { last: lane.last, recent: VecDeque::new() });
+            RecordedRun { run: found.run.clone(), lanes: lanes.collect(), ..*found }
         };
         let ids: std::collections::BTreeSet<_> = ids.collect();
         Runs(ids.into_iter().filter_map(|id| Some((id, bare(self.0.get(&id)?)))).collect())
-    }
-
-    /// Applies a line that [`Runs::check`] has reported as new.
-    fn add(&mut self, line: &Line) {
-        match line {
-            Line::Run(run) => {
-                let lanes = vec![LaneRecord::default(); run.lanes as usize];
-                let number = self.0.len();
-                self.0.insert(run.id, RecordedRun { run: run.clone(), lanes, ended: false, number });
-            }
-            Line::Ack(ack) => {
-                let run = self.0.get_mut(&ack.run).expect("checked before");
-                let lane = &mut run.lanes[ack.lane as usize];
-                lane.last = ack.sequence;
-                lane.recent.push_back(*ack);
-                if lane.recent.len() > MAX_RECENT_ACKS {
-                    lane.recent.pop_front();
-                }
-            }
-            Line::End(run) => {
-                if let Some(run) = self.0.get_mut(run) {
-                    run.ended = true;
-                }
-            }
-            _ => {}
-        }
     }
 }
 
@@ -170,22 +155,19 @@ pub(crate) enum Source {
 pub(crate) fn read_from(from: &mut impl BufRead, name: &Path, source: Source) -> Result<(Runs, u64)> {
     let (mut runs, mut whole, mut number) = (Runs::default(), 0, 0_u64);
     let mut bad: Option<(u64, String)> = None;
+    let rejected = |what: &str| record_error(name, what);
     loop {
-        let line = match read_line(from) {
-            Ok(line) => line,
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                return Err(record_error(name, NOT_A_RECORD));
-            }
-            Err(error) => return Err(record_error(name, &format!("cannot be read: {error}"))),
-        };
+        let line = read_line(from).map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => rejected(NOT_A_RECORD),
+            _ => rejected(&format!("cannot be read: {error}")),
+        })?;
         if line.is_empty() {
-            if source == Source::Witness {
-                return Err(record_error(
-                    name,
-                    "closed the connection before the end of the record: try again",
-                ));
-            }
-            return Ok((runs, whole));
+            return match source {
+                Source::File => Ok((runs, whole)),
+                Source::Witness => {
+                    Err(rejected("closed the connection before the end of the record: try again"))
+                }
+            };
         }
         number += 1;
         let decoded = Line::decode(&line);
@@ -193,21 +175,17 @@ pub(crate) fn read_from(from: &mut impl BufRead, name: &Path, source: Source) ->
         let good = match decoded {
             Ok(Line::Head) if number == 1 => Ok(()),
             Ok(Line::No(reason)) if source == Source::Witness => {
-                return Err(record_error(name, &format!("rejected the request: {reason}")));
+                return Err(rejected(&format!("rejected the request: {reason}")));
             }
-            Err(what) if number == 1 && what.starts_with("a newer") => return Err(record_error(name, &what)),
-            _ if number == 1 => return Err(record_error(name, NOT_A_RECORD)),
+            Err(what) if number == 1 && what.starts_with("a newer") => return Err(rejected(&what)),
+            _ if number == 1 => return Err(rejected(NOT_A_RECORD)),
             Ok(Line::Recorded(lines))
                 if source == Source::Witness && lines == number - 1 && bad.is_none() =>
             {
                 return Ok((runs, whole));
             }
             Ok(_) if line.last() != Some(&b'\n') => Err("an unterminated line".to_owned()),
-            Ok(line) => runs.check(&line).map(|status| {
-                if status == LineStatus::New {
-                    runs.add(&line);
-                }
-            }),
+            Ok(line) => runs.add(&line).map(drop),
             Err(what) => Err(what),
         };
         match (good, &bad) {
@@ -216,10 +194,7 @@ pub(crate) fn read_from(from: &mut impl BufRead, name: &Path, source: Source) ->
             (Err(_), Some(_)) if !whole_line => {}
             (Ok(()), None) => whole += line.len() as u64,
             (_, Some((number, what))) => {
-                return Err(record_error(
-                    name,
-                    &format!("is corrupt at line {number} ({what}) and cannot be used"),
-                ));
+                return Err(rejected(&format!("is corrupt at line {number} ({what}) and cannot be used")));
             }
         }
     }
@@ -276,8 +251,7 @@ impl RecordFile {
         }
         let (mut next, mut text) = (self.runs.clone_for_check(lines), String::new());
         for line in lines {
-            if next.check(line)? == LineStatus::New {
-                next.add(line);
+            if next.add(line)? == LineStatus::New {
                 text.push_str(&line.encode());
             }
         }
@@ -297,12 +271,7 @@ impl RecordFile {
             return Err(format!("{} cannot be written: {error}", self.path.display()));
         }
         self.length += text.len() as u64;
-        for line in lines {
-            if self.runs.check(line) == Ok(LineStatus::New) {
-                self.runs.add(line);
-            }
-        }
-        Ok(())
+        lines.iter().try_for_each(|line| self.runs.add(line).map(drop))
     }
 }
 

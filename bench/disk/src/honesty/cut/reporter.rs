@@ -9,6 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use base::threads::lock;
 use bench::measure::{Error, Result};
 
 use super::plan::WINDOW;
@@ -53,7 +54,12 @@ struct State {
 
 impl ReporterState {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        change(&mut self.lock());
+        self.changed.notify_all();
     }
 
     fn wait<'s>(&self, state: MutexGuard<'s, State>, time: Duration) -> MutexGuard<'s, State> {
@@ -72,7 +78,7 @@ impl Reporter {
         let connected = handshake(address, &run).map_err(|error| error.explain(address, advice))?;
         let (address, thread_shared) = (address.to_owned(), Arc::clone(&shared));
         let thread =
-            std::thread::spawn(move || run_connections(&thread_shared, &address, &run, connected.0, timeout));
+            std::thread::spawn(move || run_connections(&thread_shared, &address, &run, connected, timeout));
         Ok(Reporter { shared, thread: Some(thread) })
     }
 
@@ -99,14 +105,12 @@ impl Reporter {
 
     /// Releases all blocked lanes.
     pub(crate) fn stop(&self) {
-        self.shared.lock().stopped = true;
-        self.shared.changed.notify_all();
+        self.shared.change(|state| state.stopped = true);
     }
 
     /// Waits until all acks are recorded, then reports the end of the run to the witness.
     pub(crate) fn finish(mut self) -> Result<(), String> {
-        self.shared.lock().ending = true;
-        self.shared.changed.notify_all();
+        self.shared.change(|state| state.ending = true);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -125,77 +129,62 @@ impl Drop for Reporter {
     }
 }
 
+/// A connection, and the last write of each lane that the witness had recorded at its start.
+type Connection = (TcpStream, Vec<u64>);
+
 /// Sends acks and reconnects as needed, until the run ends or the witness is unreachable for `timeout`.
-fn run_connections(
-    shared: &Arc<ReporterState>,
+fn run_connections(shared: &ReporterState, address: &str, run: &Run, first: Connection, timeout: Duration) {
+    let mut connection = first;
+    while !run_connection(shared, run, connection) {
+        match reconnect(shared, address, run, timeout) {
+            Ok(next) => connection = next,
+            Err(why) => return shared.change(|state| state.failed = Some(why)),
+        }
+    }
+}
+
+fn reconnect(
+    shared: &ReporterState,
     address: &str,
     run: &Run,
-    first: TcpStream,
     timeout: Duration,
-) {
-    let mut connection = Some((first, None));
-    let mut away: Option<Instant> = None;
+) -> Result<Connection, String> {
+    let since = Instant::now();
     loop {
-        if let Some((stream, last)) = connection.take() {
-            away = None;
-            let done = run_connection(shared, run, &stream, last);
-            let _ = stream.shutdown(Shutdown::Both);
-            if done {
-                return;
-            }
-        }
-        let since = *away.get_or_insert_with(Instant::now);
         let mut state = shared.lock();
-        if state.failed.is_some() {
-            return;
+        if let Some(why) = &state.failed {
+            return Err(why.clone());
         }
         if since.elapsed() > timeout {
             let why = state.lost.take().unwrap_or_default();
-            state.failed = Some(format!("the witness at {address} is unreachable ({why})"));
-            shared.changed.notify_all();
-            return;
+            return Err(format!("the witness at {address} is unreachable ({why})"));
         }
         drop(shared.wait(state, RECONNECT_BACKOFF));
         match handshake(address, run) {
-            Ok((stream, last)) => connection = Some((stream, Some(last))),
+            Ok(connection) => return Ok(connection),
             Err(ConnectError::Unreachable(why)) => shared.lock().lost = Some(why),
             Err(ConnectError::No(why) | ConnectError::BadAddress(why)) => {
-                shared.lock().failed = Some(format!("the witness at {address} rejected the run: {why}"));
-                shared.changed.notify_all();
-                return;
+                return Err(format!("the witness at {address} rejected the run: {why}"));
             }
         }
     }
 }
 
 /// Serves one connection. Returns true if the run is finished.
-fn run_connection(
-    shared: &Arc<ReporterState>,
-    run: &Run,
-    stream: &TcpStream,
-    last: Option<Vec<u64>>,
-) -> bool {
-    {
-        let mut state = shared.lock();
-        (state.sent, state.lost) = (0, None);
-        if let Some(last) = last {
-            state.recorded = last;
-            let State { pending, recorded, .. } = &mut *state;
-            pending.retain(|ack| ack.sequence > recorded[ack.lane as usize]);
-        }
-        shared.changed.notify_all();
-    }
-    let Ok(read_stream) = stream.try_clone() else { return false };
-    let reader_shared = Arc::clone(shared);
-    let reader = std::thread::spawn(move || {
-        let why = receive_confirmations(&reader_shared, &read_stream);
-        reader_shared.lock().lost.get_or_insert(why);
-        reader_shared.changed.notify_all();
+fn run_connection(shared: &ReporterState, run: &Run, (stream, last): Connection) -> bool {
+    shared.change(|state| {
+        state.pending.retain(|ack| ack.sequence > last[ack.lane as usize]);
+        (state.sent, state.lost, state.recorded) = (0, None, last);
     });
-    let done = send_acks(shared, run, stream);
-    let _ = stream.shutdown(Shutdown::Both);
-    let _ = reader.join();
-    done
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let why = receive_confirmations(shared, &stream);
+            shared.change(|state| _ = state.lost.get_or_insert(why));
+        });
+        let done = send_acks(shared, run, &stream);
+        let _ = stream.shutdown(Shutdown::Both);
+        done
+    })
 }
 
 /// Sends acks and heartbeats. Returns true once all acks are recorded and the end of the run was sent.
@@ -284,6 +273,12 @@ enum ConnectError {
 
 const ADDRESS_ADVICE: &str = "give HOST:PORT of the machine that runs `graven-disk honesty witness`";
 
+impl From<io::Error> for ConnectError {
+    fn from(error: io::Error) -> ConnectError {
+        ConnectError::Unreachable(error.to_string())
+    }
+}
+
 impl ConnectError {
     /// `advice` is for a valid address.
     fn explain(self, address: &str, advice: &str) -> Error {
@@ -295,12 +290,11 @@ impl ConnectError {
     }
 }
 
-/// Connects and announces the run. Returns the connection and the last recorded write of each lane.
-fn handshake(address: &str, run: &Run) -> Result<(TcpStream, Vec<u64>), ConnectError> {
-    let away = |error: io::Error| ConnectError::Unreachable(error.to_string());
+/// Connects and announces the run.
+fn handshake(address: &str, run: &Run) -> Result<Connection, ConnectError> {
     let stream = dial(address, &Line::Run(run.clone()))?;
     // The witness sends only one line before the first ack, so dropping the buffer loses nothing.
-    let line = read_line(&mut BufReader::new(&stream)).map_err(away)?;
+    let line = read_line(&mut BufReader::new(&stream))?;
     if line.is_empty() {
         return Err(ConnectError::Unreachable("connection closed".to_owned()));
     }
@@ -313,21 +307,20 @@ fn handshake(address: &str, run: &Run) -> Result<(TcpStream, Vec<u64>), ConnectE
 
 /// Connects, and sends the protocol version and `request`.
 fn dial(address: &str, request: &Line) -> Result<TcpStream, ConnectError> {
-    let away = |error: io::Error| ConnectError::Unreachable(error.to_string());
     let found = address.to_socket_addrs().map_err(|error| ConnectError::BadAddress(error.to_string()))?;
     let mut stream = Err(ConnectError::BadAddress("does not resolve to an address".to_owned()));
     for address in found {
-        stream = TcpStream::connect_timeout(&address, IO_TIMEOUT).map_err(away);
+        stream = TcpStream::connect_timeout(&address, IO_TIMEOUT).map_err(ConnectError::from);
         if stream.is_ok() {
             break;
         }
     }
     let stream = stream?;
-    stream.set_nodelay(true).map_err(away)?;
-    stream.set_read_timeout(Some(IO_TIMEOUT)).map_err(away)?;
-    stream.set_write_timeout(Some(IO_TIMEOUT)).map_err(away)?;
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
     let hello = Line::Head.encode() + &request.encode();
-    (&stream).write_all(hello.as_bytes()).map_err(away)?;
+    (&stream).write_all(hello.as_bytes())?;
     Ok(stream)
 }
 

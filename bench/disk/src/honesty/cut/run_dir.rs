@@ -39,10 +39,8 @@ impl RunDir {
     pub(crate) fn open(run_dir: &Path) -> Result<RunDir> {
         let found = run_dir.symlink_metadata().map_err(Error::io("stat", run_dir))?;
         if !found.is_dir() {
-            return Err(Error::Usage(format!(
-                "{} is not a run of graven-disk: move it away",
-                run_dir.display()
-            )));
+            let path = run_dir.display();
+            return Err(Error::Usage(format!("{path} is not a run of graven-disk: move it away")));
         }
         run_files(run_dir)?;
         // A power cut may have lost the file, and the lock needs it.

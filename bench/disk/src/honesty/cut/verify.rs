@@ -1,6 +1,6 @@
 //! Checks that every acknowledged write survived the power cut.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -106,7 +106,7 @@ pub(crate) fn verify(run_dir: &Path, recorded: &RecordedRun) -> Result<Verdict> 
     }
     // Find the newest surviving write and the unacknowledged writes.
     let mut newest = (0, String::new());
-    let mut beyond = BTreeMap::new();
+    let mut beyond = BTreeSet::new();
     for (lane, observed) in &observed {
         let last = recorded.lanes[lane.number as usize].last;
         for content in &observed.sectors {
@@ -115,7 +115,7 @@ pub(crate) fn verify(run_dir: &Path, recorded: &RecordedRun) -> Result<Verdict> 
                     newest = (*time, format!("write {sequence} of {}", lane.name()));
                 }
                 if *sequence > last {
-                    beyond.insert((lane.number, *sequence), ());
+                    beyond.insert((lane.number, *sequence));
                 }
             }
         }
@@ -125,9 +125,7 @@ pub(crate) fn verify(run_dir: &Path, recorded: &RecordedRun) -> Result<Verdict> 
         let record = &recorded.lanes[lane.number as usize];
         let time = record.ack(observed.expected.sequence).map(|ack| ack.time);
         let in_flight = in_flight(lane, plan.seed, record.last, observed.expected.range);
-        if let Some(finding) = classify(lane, observed, time, &newest, in_flight) {
-            verdict.findings.push(finding);
-        }
+        verdict.findings.extend(classify(lane, observed, time, &newest, in_flight));
     }
     Ok(verdict)
 }
@@ -299,11 +297,8 @@ fn classify(
                 bad == 0 || bad == sectors.len()
             });
         let unit = if whole_pages { "4 KiB" } else { "512 B" };
-        found = format!(
-            "{} of {} sectors wrong, torn at {unit}; the first has {found}",
-            bad.len(),
-            observed.sectors.len()
-        );
+        let (bad, all) = (bad.len(), observed.sectors.len());
+        found = format!("{bad} of {all} sectors wrong, torn at {unit}; the first has {found}");
     } else if kind == Kind::Reordered {
         found = format!("{found}, although {} (started at {}) is present", newest.1, seconds(newest.0));
     }
@@ -330,7 +325,6 @@ fn find_reappeared(run_dir: &Path, lane: &Lane, record: &LaneRecord, found: &mut
     };
     let entries = match std::fs::read_dir(run_dir) {
         Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         // Each expected file has already produced a finding.
         Err(error) if !is_process_error(&error) => return Ok(()),
         Err(error) => return Err(Error::io("list", run_dir)(error)),

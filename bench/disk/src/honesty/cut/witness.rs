@@ -128,9 +128,7 @@ fn serve(stream: &TcpStream, record_file: &Mutex<RecordFile>) -> io::Result<()> 
         }
         acknowledged += batch.iter().filter(|line| matches!(line, Line::Ack(_))).count() as u64;
         let recorded = lock(record_file).append(&batch);
-        if let Err(reason) = recorded {
-            return reject(reason);
-        }
+        recorded.or_else(reject)?;
         respond(Line::Recorded(acknowledged))?;
     }
 }

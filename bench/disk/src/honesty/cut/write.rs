@@ -47,9 +47,10 @@ pub(crate) struct Arguments {
 
 /// Leaves the written files in place for `verify`.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let plan = Plan::new(arguments.seed.unwrap_or_else(rand::random), arguments.size)?;
-    guard::check_dir(&arguments.dir, arguments.allow_tmpfs)?;
-    let run_dir = arguments.dir.join(RUN_DIR);
+    let Arguments { dir, size, .. } = arguments;
+    let plan = Plan::new(arguments.seed.unwrap_or_else(rand::random), *size)?;
+    guard::check_dir(dir, arguments.allow_tmpfs)?;
+    let run_dir = dir.join(RUN_DIR);
     let earlier = match run_dir.symlink_metadata() {
         Err(_) => None,
         Ok(_) if arguments.clean => Some(RunDir::open(&run_dir)?),
@@ -61,11 +62,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         }
     };
     let freed = earlier.as_ref().map_or(Ok(0), RunDir::bytes)?;
-    guard::check_space(
-        &arguments.dir,
-        arguments.size.saturating_sub(freed),
-        "free some space, or give a smaller --size",
-    )?;
+    guard::check_space(dir, size.saturating_sub(freed), "free some space, or give a smaller --size")?;
     let stop = Stop::listen()?;
     let run = Run {
         id: rand::random(),
@@ -74,14 +71,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         begun: u64::try_from(base::text::since_epoch().as_millis()).unwrap_or(u64::MAX),
         lanes: u32::try_from(plan.lanes.len()).expect("a plan has twelve lanes"),
         host: host(),
-        dir: location(&arguments.dir),
+        dir: location(dir),
     };
     let reporter = Reporter::connect(&arguments.witness, run.clone(), arguments.patience)?;
+    let (name, path, size) = (format!("run {:016x}", run.id), run_dir.display(), bytes(plan.size));
     note(format_args!(
-        "run {:016x}: writes to {}, at most {}, until the power is cut; seed {}",
-        run.id,
-        run_dir.display(),
-        bytes(plan.size),
+        "{name}: writes to {path}, at most {size}, until the power is cut; seed {}",
         plan.seed
     ));
     // Remove the evidence of the previous run only after all checks have passed.
@@ -100,23 +95,17 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     if let Some(reason) = Storage::of(&run_dir).missing_journal {
         print_line(format_args!("unfit: {reason}"));
     }
-    print_line(format_args!("run {:016x} is writing: cut the power whenever you like, then verify", run.id));
+    print_line(format_args!("{name} is writing: cut the power whenever you like, then verify"));
     let runner = Runner::new(&stop, u64::MAX, arguments.duration.unwrap_or(Duration::MAX));
     run_lanes(writers, &reporter, &runner).map_err(|error| {
         // Treat it like a power cut: the acknowledged writes must still exist.
-        Error::Wrong(format!(
-            "{error} after {} recorded writes: these can still be verified",
-            reporter.recorded()
-        ))
+        let writes = reporter.recorded();
+        Error::Wrong(format!("{error} after {writes} recorded writes: these can still be verified"))
     })?;
     reporter
         .finish()
         .map_err(|why| Error::Wrong(format!("{why}: the earlier writes can still be verified")))?;
-    note(format_args!(
-        "run {:016x} ended without a power cut; {} is kept for verify",
-        run.id,
-        run_dir.display()
-    ));
+    note(format_args!("{name} ended without a power cut; {path} is kept for verify"));
     Ok(())
 }
 
@@ -149,15 +138,11 @@ fn run_lanes(writers: Vec<LaneWriter>, reporter: &Reporter, runner: &Runner<'_>)
         let mut sequence = 0;
         runner.repeat(|_| {
             sequence += 1;
-            match writer.write(sequence) {
-                Ok(ack) if reporter.acknowledge(ack) => {}
-                Ok(_) => runner.end(),
-                Err(error) => {
-                    return Err(io::Error::other(format!(
-                        "lane {} cannot write ({error})",
-                        writer.lane.name()
-                    )));
-                }
+            let ack = writer.write(sequence).map_err(|error| {
+                io::Error::other(format!("lane {} cannot write ({error})", writer.lane.name()))
+            })?;
+            if !reporter.acknowledge(ack) {
+                runner.end();
             }
             Ok(())
         })
