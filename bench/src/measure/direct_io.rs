@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::{AtFlags, OFlags, StatxFlags, fcntl_getfl, fcntl_setfl, fstatfs, statx};
 
-use super::device_counter::DeviceCounter;
+use super::disks::DeviceCounter;
 use super::storage::Storage;
 use crate::error::{Error, Result};
 

@@ -1,8 +1,11 @@
-//! Access to `/sys` and `/proc` below a replaceable root, and the devices in `/sys`.
+//! Access to `/sys`, `/proc` and the installed tools below a replaceable root, and the devices in `/sys`.
 
-use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{fs, io, thread};
 
 use rustix::fs::{major, minor};
 
@@ -76,4 +79,26 @@ pub(crate) fn named_device(root: &Path, node: &str) -> Option<PathBuf> {
             .into_iter()
             .find(|device| read_trimmed(&device.join("dm/name")).as_deref() == Some(volume))
     })
+}
+
+const TOOL_DIRECTORIES: [&str; 6] = ["usr/local/sbin", "usr/local/bin", "usr/sbin", "usr/bin", "sbin", "bin"];
+const TOOL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Asks an installed tool about a device, where `/sys` does not have the answer.
+///
+/// The standard output, whatever the exit code. `None` if the tool is missing or times out. `root` is `/` except in
+/// tests.
+pub(crate) fn tool_output(root: &Path, tool: &str, flags: &[&str], device: &Path) -> Option<String> {
+    let program = TOOL_DIRECTORIES.iter().map(|dir| root.join(dir).join(tool)).find(|path| path.exists())?;
+    let mut command = Command::new(program);
+    command.args(flags).arg(device).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut child = command.spawn().ok()?;
+    let stdout = child.stdout.take().expect("stdout is piped");
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || sender.send(io::read_to_string(stdout)));
+    let text = receiver.recv_timeout(TOOL_TIMEOUT);
+    let _ = child.kill();
+    // A process that waits for a device ends only when the device responds.
+    thread::spawn(move || child.wait());
+    text.ok()?.ok()
 }

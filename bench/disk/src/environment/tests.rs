@@ -1,13 +1,13 @@
-//! Tests on fake /sys and /proc trees modeled on real machines.
+//! Tests on fake /sys and /proc trees modeled on real machines, and of the probes.
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use bench::measure::{DirLocation, Root};
+use bench::measure::{DirLocation, Root, Stop};
 use tempfile::TempDir;
 
-use super::{Environment, Fact, Level, read_facts};
+use super::{Environment, Fact, Level, guess, probe_facts, read_facts};
 
 impl Environment {
     fn fact(&self, name: &str) -> Option<&Fact> {
@@ -209,4 +209,19 @@ fn reads_the_facts_of_this_machine() {
     for name in ["device", "file_system", "mount_options", "processors", "kernel", "memory", "cgroup_io"] {
         assert!(found.fact(name).is_some(), "{name} in {found:#?}");
     }
+}
+
+#[test]
+fn a_free_flush_suggests_power_loss_protection() {
+    let (free, paid) = (guess(20.0, 22.0), guess(35.0, 85.0));
+    assert!(free.value.starts_with("likely: ") && free.level == Level::Note, "{free:?}");
+    assert!(paid.value.starts_with("unlikely: a durable write takes 2.43 times"), "{paid:?}");
+}
+
+#[test]
+fn each_probe_always_gives_a_fact() {
+    let dir = harness::test_support::memory_dir();
+    let facts = probe_facts(dir.path(), &Stop::default()).unwrap();
+    let names: Vec<_> = facts.iter().map(|fact| fact.name.as_str()).collect();
+    assert_eq!(names, ["io_uring", "power_loss_protection"]);
 }

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use bench::measure::{Result, parse_bytes};
 pub(crate) use check::{Plausibility, examine};
 use clap::{ArgGroup, Subcommand};
-use cut::{witness, write};
+use cut::witness;
 
 use crate::Outcome;
 
@@ -47,7 +47,7 @@ pub(crate) enum Command {
     },
     /// Writes until the power is cut, and reports acknowledged writes to the witness.
     #[command(after_help = CUT_HELP)]
-    Write(write::Arguments),
+    Write(cut::WriteArguments),
     /// After the power cut, finds acknowledged writes that are missing.
     #[command(after_help = CUT_HELP, group = ArgGroup::new("source").required(true))]
     Verify(conclusion::Arguments),
@@ -59,7 +59,7 @@ pub(crate) fn run(command: &Command) -> Result<Outcome> {
         Command::Witness { listen, record, max_record } => {
             witness::run(listen, record, *max_record).map(|()| Outcome::Fit)
         }
-        Command::Write(arguments) => write::run(arguments).map(|()| Outcome::Fit),
+        Command::Write(arguments) => cut::write(arguments).map(|()| Outcome::Fit),
         Command::Verify(arguments) => conclusion::run(arguments),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base::text::Series;
 use bench::measure::units::micros;
 
-use super::results::{Bounds, Doubt, LeftOut, MAX_RESULTS, Results, Source, Syncs};
+use super::{Bounds, Doubt, LeftOut, MAX_RESULTS, Results, Source, Syncs};
 use crate::verdict::rules::{COMMIT_P99_US, STALL_US, SYNC_P99_US, wait_p99_us};
 
 pub(super) const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";

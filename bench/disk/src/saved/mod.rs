@@ -1,12 +1,11 @@
 //! `check --from`: judges the results that people already have, the output of [`fio`] and the [`metrics`] of a member.
 //!
-//! A text may have several [`results`], each of them shortened. What is missing widens the bounds of a figure, and a
+//! A text may have several [`Results`], each of them shortened. What is missing widens the bounds of a figure, and a
 //! verdict must hold at both bounds. Every part that is not judged is named.
 
 mod fio;
 mod judge;
 mod metrics;
-mod results;
 #[cfg(test)]
 mod tests;
 mod unread;
@@ -23,7 +22,6 @@ use crate::document::{Fitness, Program, Size, Timeouts, Verdict};
 use crate::verdict::judgment_lines;
 use judge::bounds_text;
 use metrics::COMMITS;
-use results::{MAX_RESULTS, MEASURE, Results, Source, worst};
 
 const MAX_BYTES: u64 = 64 << 20;
 
@@ -241,4 +239,101 @@ fn reject_utf8_within_utf16(bytes: &[u8]) -> Result<(), NotText> {
 fn without_time(line: &str) -> &str {
     let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
     if word.starts_with("20") && word.get(10..11) == Some("T") { rest } else { line }
+}
+
+// What a text says about the latency of syncs, in the same form for every source.
+
+/// A figure is known only to be within these bounds, in microseconds.
+type Bounds = [f64; 2];
+
+/// Limits the memory for a text that consists of headings.
+const MAX_RESULTS: usize = 10_000;
+const MEASURE: &str = "run `graven-disk check DIR` on that disk";
+
+#[derive(Default)]
+struct Results {
+    syncs: Vec<Syncs>,
+    /// etcd's backend commits.
+    commits: Vec<Syncs>,
+    left_out: Vec<LeftOut>,
+    /// Sentences on how the text was understood.
+    notes: Vec<String>,
+}
+
+/// The syncs of one job of fio, or of one member.
+#[derive(Clone, Debug, Default)]
+struct Syncs {
+    /// Such as `job mytest` or `member 2`.
+    name: String,
+    source: Source,
+    count: Option<f64>,
+    p50_us: Bounds,
+    p99_us: Bounds,
+    /// The p50 and the p99 of the sync alone, if those above include the write before it.
+    without_write_us: Option<[Bounds; 2]>,
+    /// The p99 of the time that a new write waits for the sync in progress.
+    wait_us: Bounds,
+    /// The longest sync took at least this long.
+    longest_us: f64,
+    /// The syncs of over a second. Only metrics count them.
+    stalls: f64,
+    /// With a doubt, these syncs can show that a disk is unfit, but not that it is fit.
+    doubt: Option<Doubt>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Source {
+    #[default]
+    Fio,
+    /// A job of fio with only a rate. Its mean takes the place of the p50.
+    FioRate,
+    /// Metrics since the member's start.
+    Scrape,
+    /// The difference between two scrapes.
+    Interval,
+}
+
+#[derive(Clone, Debug)]
+struct Doubt {
+    /// Continues a sentence that begins with the result's name.
+    why: String,
+    remedy: &'static str,
+    /// Whether the figures are implausible, and not merely incomplete.
+    looks_bad: bool,
+}
+
+/// A part of the text that is not judged.
+struct LeftOut {
+    name: String,
+    /// Continues a sentence that begins with the name.
+    why: String,
+    /// If so, the other parts cannot show that the disk is fit.
+    looks_bad: bool,
+}
+
+impl Syncs {
+    /// The p50 and the p99 that are shown, and that etcd's guidance is about.
+    fn shown_us(&self) -> [Bounds; 2] {
+        self.without_write_us.unwrap_or([self.p50_us, self.p99_us])
+    }
+}
+
+impl Source {
+    fn is_fio(self) -> bool {
+        matches!(self, Source::Fio | Source::FioRate)
+    }
+}
+
+impl Doubt {
+    fn incomplete(why: impl Into<String>, remedy: &'static str) -> Option<Doubt> {
+        Some(Doubt { why: why.into(), remedy, looks_bad: false })
+    }
+
+    fn implausible(why: impl Into<String>, remedy: &'static str) -> Option<Doubt> {
+        Some(Doubt { why: why.into(), remedy, looks_bad: true })
+    }
+}
+
+fn worst(all: &[Syncs], figure: impl Fn(&Syncs) -> Bounds) -> Bounds {
+    [0, 1].map(|end| all.iter().map(|syncs| figure(syncs)[end]).fold(0.0, f64::max))
 }

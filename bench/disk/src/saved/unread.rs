@@ -1,6 +1,6 @@
 //! Names the parts of a text that are about the disk, but that no reader understands.
 
-use super::results::{LeftOut, Results, Syncs, worst};
+use super::{LeftOut, Results, Syncs, worst};
 use crate::verdict::rules::{COMMIT_P99_US, P99_US, SYNC_P99_US};
 
 pub(super) fn add_to(results: &mut Results, text: &str) {

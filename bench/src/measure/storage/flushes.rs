@@ -5,8 +5,7 @@ use std::path::Path;
 
 use crate::measure::disks::{DeviceStack, Disk};
 use crate::measure::mount::Mount;
-use crate::measure::root::{entries, read_trimmed};
-use crate::measure::system_tool;
+use crate::measure::root::{entries, read_trimmed, tool_output};
 
 const NO_BARRIER: [&str; 4] = ["nobarrier", "barrier=0", "barrier=none", "fsync_mode=nobarrier"];
 /// Bounds the descent, in case sysfs has a cycle.
@@ -123,5 +122,5 @@ impl DriveCache {
 
 /// Empty without the tool, or without the permission to open the drive.
 fn ask(root: &Path, tool: &str, flags: &[&str], disk: &Disk) -> String {
-    system_tool::output(root, tool, flags, &root.join("dev").join(&disk.name)).unwrap_or_default()
+    tool_output(root, tool, flags, &root.join("dev").join(&disk.name)).unwrap_or_default()
 }

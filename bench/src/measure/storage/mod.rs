@@ -22,8 +22,7 @@ use rustix::fs::{major, minor};
 
 use super::disks::{DeviceStack, Disk, Journal};
 use super::mount::{Mount, has_same_usage, upper_file_system};
-use super::root::DirLocation;
-use super::system_tool;
+use super::root::{DirLocation, tool_output};
 use flushes::DriveCache;
 
 /// Bounds the descent, in case a path leads back to a higher layer.
@@ -401,7 +400,7 @@ fn is_deleted(disk: &Disk) -> bool {
 /// The device number of the file system that holds the file. Usually only root may ask for it.
 fn device_of_file(root: &Path, disk: &Disk) -> Option<(u32, u32)> {
     let node = root.join("dev").join(&disk.name);
-    let text = system_tool::output(root, "losetup", &["--noheadings", "--output", "BACK-MAJ:MIN"], &node)?;
+    let text = tool_output(root, "losetup", &["--noheadings", "--output", "BACK-MAJ:MIN"], &node)?;
     let (major, minor) = text.trim().split_once(':')?;
     Some((major.parse().ok()?, minor.parse().ok()?))
 }

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::job::{Direction, Job, Latencies, MAX_PERCENTILES, Options};
-use crate::saved::results::MAX_RESULTS;
+use crate::saved::MAX_RESULTS;
 use crate::verdict::rules::P99_US;
 
 /// The objects of a job, in fio's order.

@@ -7,7 +7,7 @@ mod normal;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::results::{MAX_RESULTS, Results};
+use super::{MAX_RESULTS, Results};
 use crate::verdict::rules::P99_US;
 use job::Job;
 

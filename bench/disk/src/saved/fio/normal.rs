@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::job::{Direction, Job, Latencies, MAX_PERCENTILES, Options};
-use crate::saved::results::MAX_RESULTS;
+use crate::saved::MAX_RESULTS;
 use crate::verdict::rules::STALL_US;
 
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
