@@ -1,20 +1,28 @@
 //! The `environment` phase: facts about the machine and the disk, each with the reason why it matters.
 //!
 //! All files are read under a root directory, which is `/` except in tests. They describe the disks, the file system,
-//! the cgroups and the machine. `probes.rs` finds the remaining facts by experiment.
+//! the cgroups and the machine. The remaining facts are found by experiment.
 
-mod probes;
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
+use std::fs;
+use std::io::IoSlice;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 use base::host::{self, Cgroups, CpuInfo, CpuTicks};
 use bench::measure::disks::{DeviceStack, Disk};
 use bench::measure::report::{self, Section};
-use bench::measure::units::{bytes, percent};
-use bench::measure::{DirLocation, Mount, Result, Root, Storage, Tone, printable, virtualization};
+use bench::measure::units::{bytes, micros, number, percent};
+use bench::measure::{
+    AlignedBuffer, BLOCK, DirLocation, DirectIo, Error, Latencies, Mount, Result, Root, Stop, Storage, Tone,
+    printable, read_trimmed, virtualization,
+};
+use rustix::io::ReadWriteFlags;
 use serde::{Deserialize, Serialize};
+use wal::{RingSync, RingWriter};
 
 use crate::phase::{Context, Cost, Settings};
 use crate::terminal::wrapped;
@@ -45,6 +53,13 @@ pub(crate) enum Level {
     Warning,
 }
 
+impl Level {
+    /// This level if the condition holds, and otherwise [`Level::Fine`].
+    fn when(self, holds: bool) -> Level {
+        if holds { self } else { Level::Fine }
+    }
+}
+
 impl Fact {
     fn new(name: &str, value: impl Into<String>, level: Level, why: &str) -> Fact {
         Fact { name: name.to_owned(), value: printable(&value.into()), why: why.to_owned(), level }
@@ -52,14 +67,14 @@ impl Fact {
 }
 
 pub(crate) fn cost(_: &Settings) -> Cost {
-    Cost { written: probes::BYTES, peak_bytes: probes::BYTES, time: Duration::from_secs(2) }
+    Cost { written: PROBE_BYTES, peak_bytes: PROBE_BYTES, time: Duration::from_secs(2) }
 }
 
 pub(crate) fn run(context: &Context) -> Result<Environment> {
     let scratch = context.dir.scratch_dir("environment")?;
     let at = DirLocation::of(scratch.path());
     let mut facts = read_facts(&Root::real(), &at);
-    facts.extend(probes::facts(scratch.path(), &context.stop)?);
+    facts.extend(probe_facts(scratch.path(), &context.stop)?);
     Ok(Environment { facts })
 }
 
@@ -69,22 +84,15 @@ fn read_facts(root: &Root, at: &DirLocation) -> Vec<Fact> {
     let virtualized = virtualization(root);
     let stack = storage.top_devices();
     let mut facts = vec![device_stack_fact(&stack)];
-    facts.extend(stack.disks.iter().flat_map(|disk| {
-        let several = stack.disks.len() > 1;
-        disk_facts(disk, virtualized.is_some()).into_iter().map(move |mut fact| {
-            // With several disks, each fact names its disk.
-            if several {
-                fact.name = format!("{} of {}", fact.name, disk.name);
-            }
-            fact
-        })
-    }));
-    facts.extend(
-        storage
-            .mount
-            .iter()
-            .flat_map(|mount| [kind_fact, extents_fact, options_fact].map(|fact| fact(mount))),
-    );
+    for disk in &stack.disks {
+        // With several disks, each fact names its disk.
+        let of = if stack.disks.len() > 1 { format!(" of {}", disk.name) } else { String::new() };
+        let own = disk_facts(disk, virtualized.is_some()).into_iter();
+        facts.extend(own.map(|fact| Fact { name: fact.name + &of, ..fact }));
+    }
+    if let Some(mount) = &storage.mount {
+        facts.extend([kind_fact(mount), extents_fact(mount), options_fact(mount)]);
+    }
     facts.extend(storage.missing_journal.iter().map(|why| Fact::new("journal", "none", Level::Warning, why)));
     facts.extend([machine(virtualized), container(root), processors(root)]);
     facts.extend([steal, memory_fact, kernel].into_iter().filter_map(|fact| fact(root)));
@@ -161,27 +169,21 @@ fn io(groups: &Cgroups, stack: &DeviceStack) -> Fact {
         let settings: Vec<_> = of_device.iter().map(ToString::to_string).collect();
         limits.push(format!("{} {}", of_device[0].device, settings.join(" ")));
     }
-    if limits.is_empty() {
-        return Fact::new("cgroup_io", "no limit", Level::Fine, IO);
-    }
-    Fact::new("cgroup_io", limits.join("; "), Level::Warning, IO)
+    limit("cgroup_io", (!limits.is_empty()).then(|| limits.join("; ")), Level::Warning, IO)
 }
 
 fn cpu(groups: &Cgroups) -> Fact {
-    match groups.cpu_quota().map(|quota| quota.cpus) {
-        Some(cpus) => Fact::new("cgroup_cpu", format!("{cpus:.2} CPUs"), Level::Note, CPU),
-        None => Fact::new("cgroup_cpu", "no limit", Level::Fine, CPU),
-    }
+    limit("cgroup_cpu", groups.cpu_quota().map(|quota| format!("{:.2} CPUs", quota.cpus)), Level::Note, CPU)
 }
 
 fn memory(groups: &Cgroups) -> Fact {
-    match groups.memory_limit() {
-        Some(limit) => {
-            let level = if limit < 2 << 30 { Level::Note } else { Level::Fine };
-            Fact::new("cgroup_memory", bytes(limit), level, MEMORY)
-        }
-        None => Fact::new("cgroup_memory", "no limit", Level::Fine, MEMORY),
-    }
+    let max_bytes = groups.memory_limit();
+    limit("cgroup_memory", max_bytes.map(bytes), Level::Note.when(max_bytes < Some(2 << 30)), MEMORY)
+}
+
+/// `level` applies only if there is a limit.
+fn limit(name: &str, value: Option<String>, level: Level, why: &str) -> Fact {
+    Fact::new(name, value.as_deref().unwrap_or("no limit"), level.when(value.is_some()), why)
 }
 
 fn options_fact(mount: &Mount) -> Fact {
@@ -261,15 +263,11 @@ const STEAL_WARNING: f64 = 0.03;
 fn machine(virtualized: Option<String>) -> Fact {
     const WHY: &str = "On a virtual machine the host decides what a flush does, and neighbors share the disk: measure \
                        at several times of the day, and see graven-disk honesty.";
-    match virtualized {
-        Some(name) => Fact::new("virtualization", name, Level::Note, WHY),
-        None => Fact::new(
-            "virtualization",
-            "none found",
-            Level::Fine,
-            "The measurement runs directly on the hardware.",
-        ),
-    }
+    let Some(name) = virtualized else {
+        let why = "The measurement runs directly on the hardware.";
+        return Fact::new("virtualization", "none found", Level::Fine, why);
+    };
+    Fact::new("virtualization", name, Level::Note, WHY)
 }
 
 fn container(root: &Root) -> Fact {
@@ -283,10 +281,7 @@ fn container(root: &Root) -> Fact {
     } else {
         by_group.into_iter().find(|name| groups.contains(name))
     };
-    match found {
-        Some(name) => Fact::new("container", name, Level::Note, WHY),
-        None => Fact::new("container", "none found", Level::Fine, WHY),
-    }
+    Fact::new("container", found.unwrap_or("none found"), Level::Note.when(found.is_some()), WHY)
 }
 
 fn processors(root: &Root) -> Fact {
@@ -294,9 +289,8 @@ fn processors(root: &Root) -> Fact {
     let count = info.as_ref().map_or(0, CpuInfo::num_cores);
     let model = info.as_ref().and_then(|info| info.model_name(0));
     let value = format!("{count} ({})", model.unwrap_or("unknown"));
-    let level = if count == 1 { Level::Warning } else { Level::Fine };
     let why = "With one processor, the log and the network compete for CPU.";
-    Fact::new("processors", value, level, why)
+    Fact::new("processors", value, Level::Warning.when(count == 1), why)
 }
 
 /// The share of CPU time since boot that the hypervisor gave to other machines.
@@ -322,9 +316,8 @@ fn kernel(root: &Root) -> Option<Fact> {
     let release = root.read("proc/sys/kernel/osrelease")?;
     let mut numbers = release.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or(0));
     let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    let level = if version < (4, 7) { Level::Warning } else { Level::Fine };
     let why = "RWF_DSYNC, which makes a write durable in one call, needs Linux 4.7. io_uring needs 5.1.";
-    Some(Fact::new("kernel", release, level, why))
+    Some(Fact::new("kernel", release, Level::Warning.when(version < (4, 7)), why))
 }
 
 // Facts about a disk, its request queue and the devices above it, from sysfs.
@@ -336,9 +329,7 @@ fn disk_facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
     let number = |name: &str| queue(name)?.parse::<u64>().ok();
     let mut facts = Vec::new();
     let mut add = |name: &str, value: Option<String>, level: Level, why: &str| {
-        if let Some(value) = value {
-            facts.push(Fact::new(name, value, level, why));
-        }
+        facts.extend(value.map(|value| Fact::new(name, value, level, why)));
     };
 
     let vendor = file("device/vendor").filter(|vendor| !vendor.starts_with("0x"));
@@ -363,43 +354,37 @@ fn disk_facts(disk: &Disk, virtualized: bool) -> Vec<Fact> {
     add("rotational", rotational.map(|_| text.to_owned()), level, why);
 
     let scheduler = queue("scheduler").map(|all| chosen(&all).to_owned());
-    let level = match scheduler.as_deref() {
-        Some("bfq" | "cfq") => Level::Warning,
-        _ => Level::Fine,
-    };
+    let level = Level::Warning.when(matches!(scheduler.as_deref(), Some("bfq" | "cfq")));
     let why = "Some schedulers (bfq) delay small writes for fairness; none and mq-deadline do not.";
     add("scheduler", scheduler, level, why);
 
     let cache = queue("write_cache");
     let writes_back = cache.as_deref() == Some("write back");
-    let level = if writes_back { Level::Note } else { Level::Fine };
     let why = if writes_back {
         "The device caches writes until a flush, so each durable write needs one."
     } else {
         "The device reports completed writes as durable, so the kernel sends no flushes."
     };
-    add("write_cache", cache, level, why);
+    add("write_cache", cache, Level::Note.when(writes_back), why);
 
     let fua = queue("fua");
-    let level = if fua.as_deref() == Some("0") && writes_back { Level::Note } else { Level::Fine };
+    let level = Level::Note.when(fua.as_deref() == Some("0") && writes_back);
     let why = "With FUA (1) one durable write is one command; without (0) it is a write and a flush.";
     add("fua", fua, level, why);
 
     let depth = queue("nr_requests");
-    let level = if number("nr_requests").is_some_and(|depth| depth < 16) { Level::Note } else { Level::Fine };
+    let level = Level::Note.when(number("nr_requests").is_some_and(|depth| depth < 16));
     add("queue_depth", depth, level, "How many requests the kernel queues for the disk. A log needs few.");
 
     let largest = number("max_sectors_kb").map(|size| format!("{size} KiB"));
-    let level =
-        if number("max_sectors_kb").is_some_and(|size| size < 64) { Level::Note } else { Level::Fine };
+    let level = Level::Note.when(number("max_sectors_kb").is_some_and(|size| size < 64));
     let why = "A larger append is split, and is durable only when all of its parts are.";
     add("max_request", largest, level, why);
 
     let blocks = number("logical_block_size")
         .zip(number("physical_block_size"))
         .map(|(logical, physical)| format!("{logical} B logical, {physical} B physical"));
-    let level =
-        if number("physical_block_size").is_some_and(|size| size > 4096) { Level::Note } else { Level::Fine };
+    let level = Level::Note.when(number("physical_block_size").is_some_and(|size| size > 4096));
     let why =
         "Writes smaller than a physical block make the device read before it writes; the log writes 4 KiB.";
     add("blocks", blocks, level, why);
@@ -431,6 +416,91 @@ fn device_stack_fact(stack: &DeviceStack) -> Fact {
         return Fact::new("device", value, Level::Note, WHY);
     }
     let is_loop = stack.disks.iter().any(|disk| disk.path.join("loop").exists());
-    let level = if is_loop { Level::Note } else { Level::Fine };
-    Fact::new("device", stack.text.clone(), level, WHY)
+    Fact::new("device", stack.text.clone(), Level::Note.when(is_loop), WHY)
+}
+
+// Facts found by experiment: whether io_uring is permitted, and the cost of a sync compared with a plain write.
+
+/// Plain and durable writes alternate for this many pairs.
+const PAIRS: usize = 200;
+const PROBE_BYTES: u64 = (PAIRS * BLOCK * 2) as u64;
+
+/// If a durable write is less than this factor slower than a plain one, it flushes nothing.
+const PROTECTED_RATIO: f64 = 1.5;
+
+fn probe_facts(dir: &Path, stop: &Stop) -> Result<Vec<Fact>> {
+    Ok(vec![ring(dir)?, protection(dir, stop)?])
+}
+
+/// Tries a real write, because container runtimes block io_uring regardless of the sysctl.
+fn ring(dir: &Path) -> Result<Fact> {
+    const WHY: &str = "The log does not need io_uring: without it, it writes with pwritev2.";
+    let path = dir.join("ring");
+    let file = fs::File::create(&path).map_err(Error::io("create", &path))?;
+    let probes =
+        RingWriter::new(OwnedFd::from(file), &[0; BLOCK], 1, RingSync::Dsync).and_then(|mut ring| {
+            ring.start(0, 0, BLOCK)?;
+            ring.finish().1
+        });
+    fs::remove_file(&path).map_err(Error::io("remove", &path))?;
+    let setting = read_trimmed(Path::new("/proc/sys/kernel/io_uring_disabled"));
+    let setting = setting.map_or_else(String::new, |value| format!(" (kernel.io_uring_disabled={value})"));
+    Ok(match probes {
+        Ok(_) => Fact::new("io_uring", format!("works{setting}"), Level::Fine, WHY),
+        Err(error) => Fact::new("io_uring", format!("refused: {error}{setting}"), Level::Note, WHY),
+    })
+}
+
+/// If a durable write costs about as much as a plain one, there is no volatile cache or it is not flushed.
+fn protection(dir: &Path, stop: &Stop) -> Result<Fact> {
+    const NAME: &str = "power_loss_protection";
+    let path = dir.join("protection");
+    let file = fs::File::create(&path).map_err(Error::io("create", &path))?;
+    if !DirectIo::probe(dir)?.is_available() || DirectIo::enable(&file).is_err() {
+        let why = "The estimate needs direct writes, which this file system rejects or ignores.";
+        return Ok(Fact::new(NAME, "unknown", Level::Fine, why));
+    }
+    let block = AlignedBuffer::new(BLOCK);
+    let write = |offset: usize, flags: ReadWriteFlags| {
+        rustix::io::pwritev2(&file, &[IoSlice::new(block.as_slice())], offset as u64, flags)
+            .map_err(|error| Error::io("write", &path)(error.into()))
+    };
+    for index in 0..2 * PAIRS {
+        write(index * BLOCK, ReadWriteFlags::empty())?;
+    }
+    file.sync_all().map_err(Error::io("sync", &path))?;
+    let (mut plain, mut durable) = (Latencies::new(), Latencies::new());
+    for pair in 0..PAIRS {
+        stop.check()?;
+        let started = Instant::now();
+        write(2 * pair * BLOCK, ReadWriteFlags::empty())?;
+        let between = Instant::now();
+        if write((2 * pair + 1) * BLOCK, ReadWriteFlags::DSYNC).is_err() {
+            let why = "The estimate needs writes with RWF_DSYNC, which this file system rejects.";
+            return Ok(Fact::new(NAME, "unknown", Level::Fine, why));
+        }
+        plain.record(between - started);
+        durable.record(between.elapsed());
+    }
+    Ok(guess(plain.micros(0.5), durable.micros(0.5)))
+}
+
+fn guess(plain_us: f64, durable_us: f64) -> Fact {
+    const NAME: &str = "power_loss_protection";
+    let ratio = durable_us / plain_us;
+    let figures = format!(
+        "a durable write takes {} times as long as a plain one ({} and {})",
+        number(ratio),
+        micros(durable_us),
+        micros(plain_us)
+    );
+    if ratio < PROTECTED_RATIO {
+        let why = "Either the device's cache survives a power cut, as in server drives, or syncs do not reach the device. \
+             Use graven-disk honesty to find out which.";
+        Fact::new(NAME, format!("likely: {figures}"), Level::Note, why)
+    } else {
+        let why =
+            "The device must flush its cache for each sync. A device with power-loss protection need not.";
+        Fact::new(NAME, format!("unlikely: {figures}"), Level::Fine, why)
+    }
 }
