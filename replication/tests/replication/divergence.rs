@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use harness::fake_disk::{Disk, Fault};
 use replication::MessageKind::{Append, Heartbeat, ReadRequest, ReadResponse};
-use replication::{Config, Error, Membership, Message, Position, ReadGate, Snapshot};
+use replication::{
+    Config, Error, LogOpener, Membership, Message, NoPeers, Position, ReadGate, Snapshot, Stepper,
+};
 
 use crate::member::Member;
 use crate::peers::{append, config, entry, message};
@@ -57,6 +59,20 @@ fn a_follower_stops_at_an_entry_that_contradicts_its_own() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(difference(&mut follower(dir.path()), vec![message.clone()]), expected, "{message:?}");
     }
+}
+
+#[test]
+fn an_old_leader_cannot_stop_a_member_that_has_yet_to_apply_its_forcing() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(follower(dir.path()));
+    let config = Config { force_new_cluster: Some(Bytes::new()), ..config(dir.path()) };
+    let mut state = Recorder::default();
+    let log = LogOpener::begin(&config, support::io(), state.at).unwrap().replay(&mut state).unwrap();
+    let mut stepper = Stepper::new(&config, log, state, Box::new(NoPeers)).unwrap();
+    // Forcing has committed entry 9 of term 2, which this leader has replaced.
+    stepper.peers.deliver(vec![Message { term: 4, index: 9, log_term: 4, ..message(Append) }]);
+    while stepper.step().unwrap() {}
+    assert_ne!(stepper.status.leader(), 2);
 }
 
 #[test]

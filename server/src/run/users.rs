@@ -117,16 +117,13 @@ impl DeclaredUsers {
         hosting: &Hosting,
         attempt: impl Fn() -> Result<(), Status>,
     ) -> Result<()> {
-        let (mut failures, mut last_revision) = (0, 0);
+        let mut failures = Failures::default();
         while let Err(status) = attempt() {
-            // Members that apply one file together reject each other's changes, but make progress.
-            let revision = member.authorizer().policy().revision;
-            let has_advanced = std::mem::replace(&mut last_revision, revision) != revision;
-            failures = if has_advanced && status.code == Code::FailedPrecondition { 1 } else { failures + 1 };
+            let count = failures.add(&status, member.authorizer().policy().revision);
             if must_stop(member, hosting) {
                 break;
             }
-            if failures % MAX_ATTEMPTS == 0 {
+            if count % MAX_ATTEMPTS == 0 {
                 // A users file may take access away. The other cases ask only for authentication.
                 let sets_users = self.setting == USERS_FILE && !member.is_replica();
                 if !sets_users && member.authorizer().policy().enabled {
@@ -143,6 +140,22 @@ impl DeclaredUsers {
             std::thread::sleep(RETRY_INTERVAL);
         }
         Ok(())
+    }
+}
+
+/// The failed attempts since the last progress.
+#[derive(Default)]
+struct Failures {
+    count: u32,
+    auth_revision: u64,
+}
+
+impl Failures {
+    /// Returns the new count. Members that apply one file together reject each other's changes, but make progress.
+    fn add(&mut self, status: &Status, auth_revision: u64) -> u32 {
+        let has_advanced = std::mem::replace(&mut self.auth_revision, auth_revision) != auth_revision;
+        self.count = if has_advanced && status.code == Code::FailedPrecondition { 1 } else { self.count + 1 };
+        self.count
     }
 }
 
@@ -496,5 +509,13 @@ mod tests {
         fs::write(&password, b"s\xe9cret").unwrap();
         let error = format!("{:#}", read_users_file(&users).err().unwrap());
         assert!(error.ends_with("password: line 1: the text is not UTF-8: save it as such"), "{error}");
+    }
+
+    #[test]
+    fn only_a_conflict_with_a_member_that_makes_progress_resets_the_failures() {
+        let mut failures = Failures::default();
+        let (conflict, denial) = (grpc::ROLE_ALREADY_EXIST, grpc::PERMISSION_DENIED);
+        let attempts = [(&conflict, 1), (&conflict, 1), (&conflict, 2), (&denial, 3), (&conflict, 3)];
+        assert_eq!(attempts.map(|(status, revision)| failures.add(status, revision)), [1, 2, 1, 2, 3]);
     }
 }

@@ -4,7 +4,11 @@ use std::convert::identity;
 use std::mem;
 use std::sync::Arc;
 
-use api::etcdserverpb::{AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
+use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use api::etcdserverpb::{
+    AlarmType, CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
+    TxnRequest, request_op,
+};
 use bytes::Bytes;
 use features::limiter::Read;
 use net::front::grpc::{self, Call, Outcome, Status, Timeout};
@@ -15,13 +19,16 @@ use state::lost_revisions::is_lost;
 use state::space::Deletions;
 
 use super::admission::{Admitted, Attempt};
-use super::auth_retry::retry_of;
+use super::auth_retry::{retry_after, retry_of};
 use super::tracing_spans;
 use crate::Member;
 use crate::kv::{Failure, KeyRead};
 use crate::limits::MAINTENANCE_TIMEOUT;
 use crate::member::{AdmittedRead, Consistency, LimitedCall, ReadLimits};
 use crate::metrics::Request;
+
+/// A store below this revision has lost none, which spares its transactions a lookup.
+const MIN_REVISION_AFTER_SKIP: i64 = 1_000_000_000;
 
 #[inline]
 pub(super) fn range(
@@ -97,6 +104,13 @@ pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<T
         if let Err(failure) = check_not_lost(member, &request) {
             return member.status_of(failure).into();
         }
+        match keys_at_lost_revisions(member, &request) {
+            Ok(keys) if keys.is_empty() => {}
+            Ok(keys) => {
+                return retry_after(member, &call, bytes, Attempt::Last, |member| rewrite(member, keys));
+            }
+            Err(error) => return member.status_of(error).into(),
+        }
         if let Err(status) = member.admit_write(&call, &caller, &request) {
             return status.into();
         }
@@ -115,6 +129,43 @@ fn check_not_lost(member: &Member, request: &Txn) -> Result<(), Failure> {
         if is_lost(member.reader().view().contents(), range.revision)? {
             return Err(grpc::COMPACTED.into());
         }
+    }
+    Ok(())
+}
+
+/// The keys that `request` compares with a lost revision, and that were last written at one, each with that revision.
+///
+/// A recovery keeps the writes that are not known to be committed. Another leader may have acknowledged another value of
+/// the key at the same revision, so the compare would not prove that the client has seen this one.
+fn keys_at_lost_revisions(member: &Member, request: &Txn) -> Result<Vec<(Bytes, i64)>, engine::Error> {
+    let mut keys = Vec::new();
+    for compare in request.parts().iter().flat_map(|part| &part.compare) {
+        let Some(TargetUnion::ModRevision(expected @ 1..)) = compare.target_union else { continue };
+        let view = member.reader().view();
+        if view.revision() >= MIN_REVISION_AFTER_SKIP
+            && is_lost(view.contents(), expected)?
+            && let Some(item) = view.get(&compare.key, 0)?
+            && is_lost(view.contents(), item.head.modified)?
+        {
+            keys.push((compare.key.clone(), item.head.modified));
+        }
+    }
+    Ok(keys)
+}
+
+/// Gives each key a revision that no other history has, unless it has changed meanwhile. Its value and lease stay.
+async fn rewrite(member: Arc<Member>, keys: Vec<(Bytes, i64)>) -> Result<(), Status> {
+    for (key, revision) in keys {
+        let compare = Compare {
+            target: CompareTarget::Mod as i32,
+            key: key.clone(),
+            target_union: Some(TargetUnion::ModRevision(revision)),
+            ..Compare::default()
+        };
+        let put = PutRequest { key, ignore_value: true, ignore_lease: true, ..PutRequest::default() };
+        let success = vec![RequestOp { request: Some(request_op::Request::RequestPut(put)) }];
+        let request = TxnRequest { compare: vec![compare], success, failure: Vec::new() };
+        member.with_timeout(member.propose_and_wait(Operation::Txn, &request, None)).await?;
     }
     Ok(())
 }

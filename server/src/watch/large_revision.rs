@@ -41,7 +41,7 @@ pub(super) const MAX_STEP_BYTES: usize = 16 << 20;
 const HEAD_BYTES: usize = 64;
 
 /// Clients resume after this code.
-const INTERRUPTED: Status = Status::fixed(
+pub(super) const INTERRUPTED: Status = Status::fixed(
     Code::Unavailable,
     "etcdserver: a large watch response cannot be completed; resume the watch",
 );

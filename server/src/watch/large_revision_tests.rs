@@ -269,10 +269,9 @@ fn between_pieces() -> (Harness, usize) {
 #[test]
 fn a_response_beyond_the_budget_comes_in_pieces_and_nothing_interrupts_it() {
     type Interruption = fn(&mut Harness, usize);
-    let cases: [(Interruption, _); 5] = [
+    let cases: [(Interruption, _); 4] = [
         (|_, _| {}, (false, 0, 1)),
         (|harness, stream| harness.request(stream, &cancel(1)), (true, 0, 0)),
-        (|harness, stream| harness.deny(stream), (true, 4, 0)),
         (|harness, _| harness.compact(3), (false, 0, 1)),
         (|harness, _| put_and_compact(harness), (false, 0, 1)),
     ];
@@ -288,6 +287,21 @@ fn a_response_beyond_the_budget_comes_in_pieces_and_nothing_interrupts_it() {
         assert_eq!(Vec::from_iter(whole.events.into_iter().map(|event| event.prev_kv.unwrap().key)), keys());
         assert_eq!((next.canceled, next.compact_revision, next.events.len()), expected);
         assert_eq!(harness.hub.budget.used_bytes(), 0);
+    }
+}
+
+#[test]
+fn a_revoked_watcher_gets_no_further_piece() {
+    for has_canceled in [false, true] {
+        let (mut harness, stream) = between_pieces();
+        if has_canceled {
+            harness.request(stream, &cancel(1));
+        }
+        harness.deny(stream);
+        harness.stall(stream, false);
+        harness.turn();
+        assert_eq!(harness.responses(stream), []);
+        assert_eq!(harness.ended(stream).unwrap().code, Code::Unavailable);
     }
 }
 

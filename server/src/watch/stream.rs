@@ -40,8 +40,10 @@ pub(crate) struct WatchStream {
     next_auto_id: i64,
     unread_responses: usize,
     progress: Progress,
-    /// The cancellation of the watcher whose response is being sent in pieces, with its reason.
-    deferred_cancel: Option<(i64, String)>,
+    /// The watcher whose response is being sent in pieces, if its client has canceled it.
+    deferred_cancel: Option<i64>,
+    /// That watcher may get no further piece. Only the end of the stream can cut a response short.
+    is_interrupted: bool,
     span: Option<Span>,
 }
 
@@ -56,6 +58,7 @@ impl WatchStream {
             unread_responses: 0,
             progress,
             deferred_cancel: None,
+            is_interrupted: false,
             span: None,
         }
     }
@@ -217,7 +220,8 @@ impl WatchStream {
         let state = hub.state(self.id);
         let stream = &state.streams[&self.number];
         if stream.large_revision.as_ref().is_some_and(|large| large.is_between_pieces_of(watch_id)) {
-            self.deferred_cancel.get_or_insert((watch_id, cancel_reason));
+            self.deferred_cancel = Some(watch_id);
+            self.is_interrupted |= !cancel_reason.is_empty();
             return;
         }
         let next =
@@ -254,10 +258,12 @@ impl WatchStream {
 
     /// Like `advance`, but reads history only if at most `max_unsynced` watchers need it.
     fn run(&mut self, max_unsynced: usize, out: &mut StreamOut<'_>) {
-        if let Err(error) = self.send(max_unsynced, out) {
+        if self.is_interrupted {
+            out.finish(large_revision::INTERRUPTED);
+        } else if let Err(error) = self.send(max_unsynced, out) {
             self.close_with_error(&error, out);
-        } else if let Some((watch_id, reason)) = self.deferred_cancel.take() {
-            self.cancel(watch_id, reason, out);
+        } else if let Some(watch_id) = self.deferred_cancel.take() {
+            self.cancel(watch_id, String::new(), out);
         }
     }
 

@@ -48,7 +48,7 @@ impl Site {
         self.call(machine, Method::Range, &all);
     }
 
-    fn call(&mut self, machine: usize, method: Method, request: &impl Message) {
+    pub(super) fn call(&mut self, machine: usize, method: Method, request: &impl Message) {
         let host = &self.machines[machine].host;
         let Some(process) = &host.process else { return };
         if let Some(recoveries) = &mut self.recoveries {
@@ -98,7 +98,8 @@ impl Site {
             }
             return self.count("acknowledged writes");
         }
-        let Some(status) = self.machines[machine].host.status() else { return };
+        let is_read = self.calls[number].1 == Method::Range;
+        let Some(status) = self.machines[machine].host.status().filter(|_| is_read) else { return };
         let (leader, applied) = (self.process_of(status.leader()), status.applied());
         // A sole member asks nobody, so its copy is another cluster.
         let is_sole = self.members_at(machine).is_some_and(|members| members.len() == 1);

@@ -112,18 +112,8 @@ fn recoveries_harm_no_living_cluster_and_use_no_revision_twice() {
 }
 
 #[test]
-fn a_forced_leader_loses_the_revisions_that_its_successor_has_used() {
-    run_history(Site::play_recoveries, 153, None).unwrap();
-}
-
-#[test]
 fn an_old_voter_joins_the_forced_member() {
     run_history(Site::play_recoveries, 42, None).unwrap();
-}
-
-#[test]
-fn an_old_leader_cannot_stop_a_member_that_has_yet_to_apply_its_forcing() {
-    run_history(Site::play_recoveries, 118, None).unwrap();
 }
 
 #[test]

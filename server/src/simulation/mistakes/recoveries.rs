@@ -105,9 +105,13 @@ struct Stopped {
 
 // The operator.
 impl Site {
-    pub(super) fn play_recoveries(&mut self) {
+    fn begin_recoveries(&mut self) {
         self.recoveries = Some(Recoveries::default());
         self.machines.iter_mut().for_each(|own| own.host.first_unix_time = FIRST_UNIX_TIME);
+    }
+
+    pub(super) fn play_recoveries(&mut self) {
+        self.begin_recoveries();
         self.check_revisions();
         for _ in 0..RECOVERIES_PER_SEED {
             let machine = self.world.rng.random_range(0..MACHINES);
@@ -432,4 +436,103 @@ fn record(id: u64, machine: usize) -> MemberRecord {
 
 fn save(view: View) -> Vec<u8> {
     SnapshotWriter::for_client(view, || true).unwrap().write(Vec::new()).unwrap()
+}
+
+mod tests {
+    use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+    use api::etcdserverpb::{Compare, LeaseGrantRequest, RequestOp, TxnRequest, request_op};
+    use net::front::grpc::Method;
+    use state::lost_revisions::is_lost;
+
+    use super::*;
+    use crate::Member;
+    use crate::config::AutoCompaction;
+    use crate::simulation::scenario_clients::put_request;
+    use crate::tasks::LocalTasks;
+
+    /// Three voters, and the machine of their leader.
+    fn serving_site() -> (Site, usize) {
+        let mut site = Site::new(1);
+        site.begin_recoveries();
+        let leader = site.wait_for_write().unwrap();
+        (site, leader)
+    }
+
+    fn member(site: &Site, machine: usize) -> Arc<Member> {
+        Arc::clone(&site.machines[machine].host.process.as_ref().unwrap().member)
+    }
+
+    /// The machine is a leader that was cut off, has appended a put of the returned key, and was forced.
+    fn forced_with_uncommitted_put() -> (Site, usize, String) {
+        let (mut site, leader) = serving_site();
+        site.machines[leader].isolated_until = FOREVER;
+        let key = key_of(site.calls.len() as u64);
+        site.put(leader);
+        site.settle();
+        (0..MACHINES).for_each(|machine| site.kill(machine, FOREVER));
+        assert!(site.force_with(leader, true));
+        site.wait_for_write().unwrap();
+        (site, leader, key)
+    }
+
+    /// The mod revision and the value.
+    fn stored(site: &Site, machine: usize, key: &str) -> (i64, Vec<u8>) {
+        let view = member(site, machine).reader().view();
+        let item = view.get(key.as_bytes(), 0).unwrap().unwrap();
+        (item.head.modified, item.value().unwrap().to_vec())
+    }
+
+    #[test]
+    fn a_forced_leader_keeps_an_uncommitted_write_and_loses_its_revision() {
+        let (site, machine, key) = forced_with_uncommitted_put();
+        let (revision, _) = stored(&site, machine, &key);
+        assert!(is_lost(member(&site, machine).reader().view().contents(), revision).unwrap());
+    }
+
+    #[test]
+    fn a_compare_with_the_revision_of_an_uncommitted_write_fails_and_can_be_repeated() {
+        let (mut site, machine, key) = forced_with_uncommitted_put();
+        for expected in ["value", "new"] {
+            let compare = Compare {
+                target: CompareTarget::Mod as i32,
+                key: key.clone().into(),
+                target_union: Some(TargetUnion::ModRevision(stored(&site, machine, &key).0)),
+                ..Compare::default()
+            };
+            let put = RequestOp { request: Some(request_op::Request::RequestPut(put_request(&key, "new"))) };
+            let update = TxnRequest { compare: vec![compare], success: vec![put], failure: Vec::new() };
+            site.call(machine, Method::Txn, &update);
+            (0..10).for_each(|_| site.tick());
+            assert_eq!(stored(&site, machine, &key).1, expected.as_bytes());
+        }
+    }
+
+    #[test]
+    fn no_lease_expires_before_a_restored_cluster_has_skipped_its_revisions() {
+        let (mut site, leader) = serving_site();
+        site.call(leader, Method::LeaseGrant, &LeaseGrantRequest { id: 1, ttl: 2 });
+        site.settle();
+        let (snapshot, now) = (save(member(&site, leader).reader().view()), site.unix_time());
+        (0..MACHINES).for_each(|machine| site.kill(machine, FOREVER));
+        let identity = Identity { cluster_id: 1, member_id: 8 };
+        site.create(0, &snapshot, identity, &[record(8, 0), record(9, 1)], |store, log| {
+            recovery::begin_cluster(store, log, Revisions::Skipped, now).unwrap();
+            log.members.pop();
+        });
+        site.start(0);
+
+        // The task that would skip does not run.
+        let member = member(&site, 0);
+        let lessor = &member.handles.lessor;
+        let mut tasks = LocalTasks::new(&member, AutoCompaction::Off, lessor.now());
+        for _ in 0..(5000 + 2 * ELECTION) / TICK {
+            site.world.run_until(site.world.now + TICK);
+            site.machines[0].host.process.as_mut().unwrap().stepper.tick().unwrap();
+            tasks.step(&member, lessor.now());
+        }
+        assert_eq!((lessor.count(), lessor.time_to_next_expiry()), (1, Some(Duration::ZERO)));
+
+        (0..2000 / TICK).for_each(|_| site.tick());
+        assert_eq!(lessor.count(), 0);
+    }
 }
