@@ -49,10 +49,7 @@ fn main() -> ExitCode {
             return ExitCode::from(1);
         }
     }
-    let args = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let environment = std::env::vars_os()
-        .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()));
-    let flags = match Flags::parse(args, environment) {
+    let flags = match Flags::parse_with_environment(std::env::args_os().skip(1)) {
         Ok(Parsed::Run(flags)) => flags,
         Ok(Parsed::Help) => {
             print(&server::help());
@@ -68,11 +65,13 @@ fn main() -> ExitCode {
     configure_allocator();
     server::program::begin_record(&flags);
     // Start logging first: as in etcd, other configuration errors go to the log.
-    let config = match start_log(&flags).and_then(|()| Config::from_flags(&flags).map_err(StartError::from)) {
+    let logging =
+        Logging::from_flags(&flags).and_then(|logging| server::start_log(&logging).map_err(ConfigError::new));
+    let config = match logging.and_then(|()| Config::from_flags(&flags)) {
         Ok(config) => config,
-        Err(rejection) => {
-            server::program::record_invalid_flags(&flags, &rejection.reason);
-            return rejection.report();
+        Err(error) => {
+            server::program::record_invalid_flags(&flags, &error.to_string());
+            return report(&error);
         }
     };
     let queued_log = server::program::queue_log_lines();
@@ -204,32 +203,15 @@ fn reject(error: &FlagError) -> ExitCode {
             error!(environment_variable = env, "{}", server::SHADOWED);
             ExitCode::from(1)
         }
-        other => StartError { reason: other.to_string(), exit_code: 1 }.report(),
+        other => report(&ConfigError::new(other.to_string())),
     }
 }
 
-struct StartError {
-    reason: String,
-    exit_code: u8,
-}
-
-impl From<ConfigError> for StartError {
-    fn from(error: ConfigError) -> StartError {
-        StartError { reason: error.to_string(), exit_code: error.exit_code() }
-    }
-}
-
-impl StartError {
-    fn report(self) -> ExitCode {
-        // If logging has not started, its own settings are the error.
-        server::start_default_log();
-        error!(error = self.reason, "failed to verify flags");
-        ExitCode::from(self.exit_code)
-    }
-}
-
-fn start_log(flags: &Flags) -> Result<(), StartError> {
-    server::start_log(&Logging::from_flags(flags)?).map_err(|reason| StartError { reason, exit_code: 1 })
+fn report(error: &ConfigError) -> ExitCode {
+    // If logging has not started, its own settings are the error.
+    server::start_default_log();
+    error!(error = error.to_string(), "failed to verify flags");
+    ExitCode::from(error.exit_code())
 }
 
 /// Writes to standard output, and ignores a closed pipe.

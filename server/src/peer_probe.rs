@@ -12,7 +12,6 @@ use features::diagnosis::{PeerProbe, PeerState, read_previous_facts};
 use peers::{Client, Contact, Request, Response};
 use prost::Message as _;
 use server_base::admin_api::gravenpb::MemberFacts;
-use tokio::task::JoinHandle;
 
 /// The path of a member's facts on its peer URLs. etcd does not have it.
 pub(crate) const FACTS_PATH: &str = "/graven/facts";
@@ -30,12 +29,6 @@ pub(crate) enum Depth {
     State,
 }
 
-/// The requests to one peer. They run on the client's thread.
-pub(crate) struct PendingProbe {
-    peer: u64,
-    requests: Vec<(String, &'static str, JoinHandle<Contact>)>,
-}
-
 /// What a peer has answered.
 pub(crate) struct Answers {
     peer: u64,
@@ -48,40 +41,37 @@ struct Answer {
     contact: Contact,
 }
 
-impl PendingProbe {
-    pub(crate) fn start(
-        client: &Client,
-        peer: &MemberRecord,
-        depth: Depth,
-        timeout: Duration,
-    ) -> PendingProbe {
-        let paths: &[&'static str] = match depth {
-            Depth::Presence => &[MEMBERS_PATH],
-            Depth::State => &[MEMBERS_PATH, FACTS_PATH, LEADER_PATH],
-        };
-        let urls = &peer.peer_urls[..];
-        fault!(ProbeFault::AsksFirstUrlOnly, let urls = &urls[..1]);
-        let mut requests = Vec::new();
-        for url in urls {
-            for &path in paths {
-                let caller = client.clone();
-                let target = url.clone();
-                let task =
-                    client.spawn(async move { caller.contact(&target, Request::get(path), timeout).await });
-                requests.push((url.clone(), path, task));
-            }
+/// Sends the requests at once, on the client's thread. The future waits until each has its answer or has timed out.
+pub(crate) fn start_probe(
+    client: &Client,
+    peer: &MemberRecord,
+    depth: Depth,
+    timeout: Duration,
+) -> impl Future<Output = Answers> + use<> {
+    let paths: &[&'static str] = match depth {
+        Depth::Presence => &[MEMBERS_PATH],
+        Depth::State => &[MEMBERS_PATH, FACTS_PATH, LEADER_PATH],
+    };
+    let urls = &peer.peer_urls[..];
+    fault!(ProbeFault::AsksFirstUrlOnly, let urls = &urls[..1]);
+    let mut requests = Vec::new();
+    for url in urls {
+        for &path in paths {
+            let caller = client.clone();
+            let target = url.clone();
+            let task =
+                client.spawn(async move { caller.contact(&target, Request::get(path), timeout).await });
+            requests.push((url.clone(), path, task));
         }
-        PendingProbe { peer: peer.id, requests }
     }
-
-    /// Waits until each request has its answer or has timed out.
-    pub(crate) async fn answers(self) -> Answers {
+    let peer = peer.id;
+    async move {
         let mut answers = Vec::new();
-        for (url, path, task) in self.requests {
+        for (url, path, task) in requests {
             let contact = task.await.unwrap_or(Contact::Failed(peers::Error::Stopped));
             answers.push(Answer { url, path, contact });
         }
-        Answers { peer: self.peer, answers }
+        Answers { peer, answers }
     }
 }
 

@@ -27,7 +27,10 @@ pub(crate) fn etcd_release_of(response: &peers::Response) -> Option<EtcdRelease>
     if response.header(GRAVEN_HEADER).is_some() {
         return None;
     }
-    EtcdRelease::parse(
-        serde_json::from_slice::<serde_json::Value>(&response.body).ok()?["etcdserver"].as_str()?,
-    )
+    EtcdRelease::parse(&version_in(response, "etcdserver")?)
+}
+
+/// A field of the response to `GET /version`: `etcdserver` or `etcdcluster`.
+pub(crate) fn version_in(response: &peers::Response, field: &str) -> Option<String> {
+    Some(serde_json::from_slice::<serde_json::Value>(&response.body).ok()?[field].as_str()?.to_owned())
 }

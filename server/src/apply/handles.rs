@@ -28,22 +28,6 @@ use crate::witness_handle::WitnessHandle;
 /// Called once, with the cause, when storage is corrupt. In the program `graven` it does not return.
 pub(crate) type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;
 
-/// The result of this member's last auto-compaction. Apply sets it, and the compaction task takes it.
-#[derive(Debug, Default)]
-pub(crate) struct AutoCompactionResult(Mutex<Option<Result<(), Status>>>);
-
-impl AutoCompactionResult {
-    /// Records the result.
-    pub(crate) fn set(&self, outcome: Result<(), Status>) {
-        *lock(&self.0) = Some(outcome);
-    }
-
-    /// The result, once.
-    pub(crate) fn take(&self) -> Option<Result<(), Status>> {
-        lock(&self.0).take()
-    }
-}
-
 /// The handles that exist before the member, or that a test replaces.
 pub(crate) struct Dependencies {
     pub(crate) identity: Identity,
@@ -77,8 +61,8 @@ pub(crate) struct Handles {
     pub(crate) witness: Arc<WitnessHandle>,
     /// Hashes computed at compactions, for `HashKV`.
     pub(crate) hashes: Arc<CompactionHashes>,
-    /// The result of this member's last auto-compaction.
-    pub(crate) compactions: Arc<AutoCompactionResult>,
+    /// The result of this member's last auto-compaction. Apply sets it, and the compaction task takes it.
+    pub(crate) compaction_result: Arc<Mutex<Option<ProposalResult>>>,
     pub(crate) defragments: Arc<DefragmentRequests>,
     /// Every member has this release, so the next step of maintenance gives the store a sorted base.
     pub(crate) wants_base: Arc<AtomicBool>,
@@ -134,7 +118,7 @@ impl Handles {
             activity: Arc::default(),
             witness: Arc::default(),
             hashes: Arc::default(),
-            compactions: Arc::default(),
+            compaction_result: Arc::default(),
             defragments: Arc::new(DefragmentRequests::new(completions.clone())),
             wants_base: Arc::default(),
             library_clock: Arc::default(),

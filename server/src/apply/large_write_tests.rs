@@ -316,7 +316,7 @@ fn on_a_full_disk_a_large_write_stays_in_memory_or_waits_for_space() {
         let is_full = fill_disk(&member.disk);
         let polls = Arc::<AtomicU64>::default();
         let (counted, frees_space) = (Arc::clone(&polls), Arc::clone(&is_full));
-        member.fixture.machine.follow_memory(MemoryFollower::new(move || memory_bytes));
+        member.fixture.machine.maintainer_mut().follow_memory(MemoryFollower::new(move || memory_bytes));
         member.fixture.machine.end_waits_when(Box::new(move || {
             if counted.fetch_add(1, Ordering::SeqCst) == 1 {
                 frees_space.store(false, Ordering::SeqCst);
@@ -338,7 +338,7 @@ fn on_a_full_disk_a_large_write_stays_in_memory_or_waits_for_space() {
 fn a_stop_ends_the_wait_for_space() {
     let mut member = Member::open(Disk::new(loaded_image()), 1 << 20);
     fill_disk(&member.disk);
-    member.fixture.machine.follow_memory(MemoryFollower::new(|| 0));
+    member.fixture.machine.maintainer_mut().follow_memory(MemoryFollower::new(|| 0));
     member.fixture.machine.end_waits_when(Box::new(|| true));
     member.apply(&delete_range());
 }

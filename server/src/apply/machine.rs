@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use api::etcdserverpb::ResponseHeader;
+use base::threads::lock;
 use bytes::{Bytes, BytesMut};
 use engine::{Applied, Contents, Store, View, WriteHints};
 use net::front::grpc::{self, CallId, Frame, Status};
@@ -143,20 +144,11 @@ impl Applier {
         self.data_dir = Some(data_dir);
     }
 
-    pub(crate) fn follow_memory(&mut self, follower: state::memory::MemoryFollower) {
-        self.machine.maintainer_mut().follow_memory(follower);
-    }
-
     /// A batch that waits for disk space stops the member once `must_stop` returns true.
     pub(crate) fn end_waits_when(&mut self, must_stop: state::apply::MustStop) {
         self.machine.end_waits_when(must_stop);
     }
 
-    pub(crate) fn join_on_drop(&mut self) {
-        self.machine.maintainer_mut().join_on_drop();
-    }
-
-    #[cfg(test)]
     pub(crate) fn maintainer_mut(&mut self) -> &mut Maintainer {
         self.machine.maintainer_mut()
     }
@@ -293,7 +285,7 @@ impl Applier {
             InternalProposal::ExpireLease => {
                 self.handles.lessor.revocation_ended(outcome.map_err(|status| status.message.into()))
             }
-            InternalProposal::Compact => self.handles.compactions.set(outcome),
+            InternalProposal::Compact => *lock(&self.handles.compaction_result) = Some(outcome),
             InternalProposal::Awaited(id) => self.batch.results.push((id, outcome)),
             InternalProposal::NoSpace => {}
         }

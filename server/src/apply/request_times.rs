@@ -136,8 +136,7 @@ impl RequestTimer {
             && let Some(id) = waiter.ticket.caller()
             && self.rejection_lines.allow_line(waiter.since + took).is_some()
         {
-            let phases =
-                Phases { queue: took, sync: Duration::ZERO, apply: Duration::ZERO, send: Duration::ZERO };
+            let phases = Phases { queue: took, ..Phases::default() };
             let client = self.completions.client_address(id, waiter.since);
             RequestStats::unknown().warn(waiter.kind, Some(id), client, phases, &self.metrics, 1);
         }

@@ -15,7 +15,7 @@ use std::time::{Instant, UNIX_EPOCH};
 pub(crate) use self::destination::check;
 use self::request::{Json, RequestFields};
 use self::writer::Queue;
-pub(crate) use self::writer::{AuditHandle, AuditWriter, open};
+pub(crate) use self::writer::{AuditWriter, Queue, open};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use base::mutants::fault;
 use base::text::since_epoch;

@@ -28,7 +28,7 @@ pub(crate) fn open(settings: &AuditSettings) -> anyhow::Result<(AuditSettings, D
     Ok((settings.clone(), Destination::open(settings).with_context(context)?))
 }
 
-pub(super) struct Queue {
+pub(crate) struct Queue {
     pub(super) settings: AuditSettings,
     state: Mutex<State>,
     changed: Condvar,
@@ -56,6 +56,21 @@ impl Queue {
         drop(state);
         if before == 0 || (before < BATCH_BYTES && before + line.len() >= BATCH_BYTES) {
             self.changed.notify_all();
+        }
+    }
+
+    /// `name` has no character that JSON escapes.
+    pub(crate) fn write_event(&self, name: &'static str) {
+        self.push(&event(&format!("\"{name}\"")));
+    }
+
+    /// Writes and syncs the remaining lines and `stop`.
+    pub(crate) fn stop(&self) {
+        lock(&self.state).is_closed = true;
+        self.changed.notify_all();
+        drop(self.changed.wait_timeout_while(lock(&self.state), STOP_TIMEOUT, |s| !s.is_written));
+        if !lock(&self.state).is_written {
+            tracing::warn!(timeout = ?STOP_TIMEOUT, "the audit log did not accept its last lines before the stop");
         }
     }
 
@@ -159,7 +174,7 @@ fn event(fields: &str) -> Vec<u8> {
 
 /// Dropping it writes and syncs the remaining lines.
 pub(crate) struct AuditWriter {
-    pub(super) queue: Arc<Queue>,
+    pub(crate) queue: Arc<Queue>,
 }
 
 impl AuditWriter {
@@ -180,33 +195,9 @@ impl AuditWriter {
     }
 }
 
-/// Lets the thread that restarts the process write to the log, and stop it.
-pub(crate) struct AuditHandle(Arc<Queue>);
-
-impl AuditHandle {
-    pub(crate) fn of(writer: &AuditWriter) -> AuditHandle {
-        AuditHandle(Arc::clone(&writer.queue))
-    }
-
-    /// `name` has no character that JSON escapes.
-    pub(crate) fn write_event(&self, name: &'static str) {
-        self.0.push(&event(&format!("\"{name}\"")));
-    }
-
-    /// Writes and syncs the remaining lines and `stop`.
-    pub(crate) fn stop(&self) {
-        drop(AuditWriter { queue: Arc::clone(&self.0) });
-    }
-}
-
 impl Drop for AuditWriter {
     fn drop(&mut self) {
-        lock(&self.queue.state).is_closed = true;
-        self.queue.changed.notify_all();
-        drop(self.queue.changed.wait_timeout_while(lock(&self.queue.state), STOP_TIMEOUT, |s| !s.is_written));
-        if !lock(&self.queue.state).is_written {
-            tracing::warn!(timeout = ?STOP_TIMEOUT, "the audit log did not accept its last lines before the stop");
-        }
+        self.queue.stop();
     }
 }
 

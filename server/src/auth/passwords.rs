@@ -89,8 +89,9 @@ pub(crate) struct Passwords {
     key: hmac::Key,
     /// The hash to compare with if the user does not exist.
     dummy_hash: String,
-    threads: PasswordQueue,
-    signers: PasswordQueue,
+    pub(crate) threads: PasswordQueue,
+    /// A separate queue, so that signing a token does not wait behind hashes.
+    pub(crate) signers: PasswordQueue,
     compared: AtomicU64,
     rejected: AtomicU64,
 }
@@ -112,32 +113,10 @@ impl Passwords {
         }
     }
 
-    pub(crate) fn max_threads(&self) -> usize {
-        self.threads.max_threads()
-    }
-
-    /// Runs `job` off the event loops, unless `is_abandoned` in its turn. Returns false if the queue is full.
-    pub(crate) fn run(
-        &self,
-        is_abandoned: impl FnOnce() -> bool + Send + 'static,
-        job: impl FnOnce() + Send + 'static,
-    ) -> bool {
-        self.threads.run(is_abandoned, job)
-    }
-
     /// Drops the queued jobs, and waits for the running ones.
     pub(crate) fn join_threads(&self) {
         self.threads.join();
         self.signers.join();
-    }
-
-    /// Like `run`, in a separate queue, so that signing a token does not wait behind hashes.
-    pub(crate) fn run_signing(
-        &self,
-        is_abandoned: impl FnOnce() -> bool + Send + 'static,
-        job: impl FnOnce() + Send + 'static,
-    ) -> bool {
-        self.signers.run(is_abandoned, job)
     }
 
     pub(crate) fn compared(&self) -> u64 {
@@ -260,7 +239,7 @@ const MAX_WAITING: usize = 16 << 10;
 const MAX_RUNNING: usize = 16;
 
 /// Bounds the password hashes and signatures that run, and those that wait.
-pub(super) struct PasswordQueue {
+pub(crate) struct PasswordQueue {
     jobs: JobQueue,
     max_running: usize,
     /// How long the last job took.
@@ -277,12 +256,12 @@ impl PasswordQueue {
         }
     }
 
-    pub(super) fn max_threads(&self) -> usize {
+    pub(crate) fn max_threads(&self) -> usize {
         self.max_running
     }
 
     /// Queues `job`, and skips it if `is_abandoned` in its turn. Returns false immediately if the queue is full.
-    pub(super) fn run(
+    pub(crate) fn run(
         &self,
         is_abandoned: impl FnOnce() -> bool + Send + 'static,
         job: impl FnOnce() + Send + 'static,
@@ -397,12 +376,12 @@ mod tests {
     fn tokens_are_signed_while_all_threads_hash() {
         let (passwords, hashing) = (passwords(), Arc::new(Mutex::new(())));
         let _held = hashing.lock().unwrap();
-        for _ in 0..passwords.max_threads() {
+        for _ in 0..passwords.threads.max_threads() {
             let hashing = Arc::clone(&hashing);
-            assert!(passwords.run(|| false, move || drop(hashing.lock())));
+            assert!(passwords.threads.run(|| false, move || drop(hashing.lock())));
         }
         let (signed, received) = std::sync::mpsc::channel();
-        assert!(passwords.run_signing(|| false, move || signed.send(()).unwrap()));
+        assert!(passwords.signers.run(|| false, move || signed.send(()).unwrap()));
         received.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
     }
 

@@ -29,8 +29,8 @@ impl Backup {
         data_dir: &Path,
         memory_bytes: u64,
     ) -> Result<Option<Backup>, ConfigError> {
-        let key_file = Some(flags.text("backup-key-file")).filter(|file| !file.is_empty()).map(PathBuf::from);
-        let ca_file = Some(flags.text("backup-ca-file")).filter(|file| !file.is_empty()).map(PathBuf::from);
+        let key_file = flags.path("backup-key-file");
+        let ca_file = flags.path("backup-ca-file");
         let mut location: Location = match flags.text("backup-url") {
             "" if key_file.is_some() => return reject("--backup-key-file needs --backup-url"),
             "" if ca_file.is_some() => return reject("--backup-ca-file needs --backup-url"),

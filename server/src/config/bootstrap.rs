@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 
 use net::discovery;
 
@@ -120,6 +119,14 @@ impl InitialCluster {
         InitialCluster(vec![InitialMember { name: name.to_owned(), peer_urls: peer_urls.to_vec() }])
     }
 
+    pub(crate) fn urls_of_others(&self, name: &str) -> Vec<String> {
+        self.0
+            .iter()
+            .filter(|member| member.name != name)
+            .flat_map(|member| member.peer_urls.clone())
+            .collect()
+    }
+
     /// Each URL must appear only once.
     pub(crate) fn has_duplicate_url(&self) -> bool {
         let mut seen = BTreeSet::new();
@@ -151,7 +158,6 @@ fn service(flags: &Flags) -> Result<discovery::Service, ConfigError> {
     if endpoints.iter().any(String::is_empty) {
         return reject("--discovery-endpoints must not contain empty endpoints");
     }
-    let path = |name| Some(flags.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from);
     let (user, password) = match (flags.text("discovery-user"), flags.text("discovery-password")) {
         (both, "") => both.split_once(':').unwrap_or((both, "")),
         apart => apart,
@@ -165,9 +171,9 @@ fn service(flags: &Flags) -> Result<discovery::Service, ConfigError> {
         keepalive_timeout: flags.duration("discovery-keepalive-timeout"),
         insecure_transport: flags.bool("discovery-insecure-transport"),
         skip_verify: flags.bool("discovery-insecure-skip-tls-verify"),
-        cacert: path("discovery-cacert"),
-        cert: path("discovery-cert"),
-        key: path("discovery-key"),
+        cacert: flags.path("discovery-cacert"),
+        cert: flags.path("discovery-cert"),
+        key: flags.path("discovery-key"),
         login: (!user.is_empty())
             .then(|| discovery::Credentials { user: user.to_owned(), password: password.to_owned() }),
     })

@@ -7,7 +7,7 @@ use base::threads::CoreCount;
 use net::front::http::OwnNames;
 
 use super::command_line::{Flags, redacted};
-use super::flag_table::{FLAGS, Flag, Kind};
+use super::flag_table::{Flag, Kind};
 use super::former_flags::FormerFlag;
 use super::urls::{self, Listener, Url};
 use super::{ConfigError, at_least_one, nonzero, reject};
@@ -228,7 +228,7 @@ pub(crate) fn redacted_command_line(mut words: impl Iterator<Item = String>) -> 
     let find = |name: &str| -> Option<Flag> {
         let name = name.strip_prefix("--").or(name.strip_prefix('-'))?;
         let former = || FormerFlag::named(name).map(FormerFlag::as_flag);
-        FLAGS.iter().find(|flag| flag.name == name).copied().or_else(former)
+        Flag::named(name).copied().or_else(former)
     };
     let mut shown = Vec::from_iter(words.next());
     while let Some(word) = words.next() {

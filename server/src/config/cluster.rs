@@ -119,14 +119,13 @@ fn timing(flags: &Flags) -> Result<(Duration, Duration), ConfigError> {
 
 /// The flags with a member's credentials for its witness. The witness's URL is stored in the cluster.
 pub(super) fn witness_credentials(flags: &Flags) -> Result<Credentials, ConfigError> {
-    let path = |name| flags.nonempty_text(name).map(PathBuf::from);
     let credentials = Credentials {
-        cacert: path("witness-cacert"),
-        cert: path("witness-cert"),
-        key: path("witness-key"),
+        cacert: flags.path("witness-cacert"),
+        cert: flags.path("witness-cert"),
+        key: flags.path("witness-key"),
         user: flags.nonempty_text("witness-user").map(str::to_owned),
         password: flags.nonempty_text("witness-password").map(str::to_owned),
-        password_file: path("witness-password-file"),
+        password_file: flags.path("witness-password-file"),
     };
     credentials.validate().or_else(|problem| reject(problem.to_string()))?;
     Ok(credentials)

@@ -8,6 +8,7 @@
 //! etcd that Graven does not have. No feature is accepted and then silently ignored.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use base::threads::CoreCount;
@@ -114,6 +115,13 @@ impl Flags {
         Ok(Parsed::Run(flags))
     }
 
+    /// Like [`Flags::parse`], with the variables of this process.
+    pub fn parse_with_environment(words: impl IntoIterator<Item = OsString>) -> Result<Parsed, FlagError> {
+        let text = |word: OsString| word.to_string_lossy().into_owned();
+        let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+        Flags::parse(words.into_iter().map(text), environment)
+    }
+
     fn read_args(&mut self, words: impl IntoIterator<Item = String>) -> Result<Line, FlagError> {
         let mut words = words.into_iter();
         while let Some(word) = words.next() {
@@ -143,9 +151,7 @@ impl Flags {
                 continue;
             }
             let former = FormerFlag::named(name);
-            let Some(flag) =
-                &FLAGS.iter().find(|f| f.name == name).copied().or(former.map(FormerFlag::as_flag))
-            else {
+            let Some(flag) = &Flag::named(name).copied().or(former.map(FormerFlag::as_flag)) else {
                 return Err(FlagError::Usage(format!("flag provided but not defined: -{name}")));
             };
             let value = match (inline, flag.kind) {
@@ -181,7 +187,7 @@ impl Flags {
     }
 
     pub(super) fn set_named(&mut self, name: &str, value: &str) {
-        let flag = FLAGS.iter().find(|flag| flag.name == name).expect("the flag is in the table");
+        let flag = Flag::named(name).expect("the flag is in the table");
         self.set(flag, value.to_owned(), Source::Line);
     }
 
@@ -233,15 +239,16 @@ impl Flags {
 
     /// The flag's value, or its default.
     pub(crate) fn text(&self, name: &str) -> &str {
-        match self.values.get(name) {
-            Some(value) => value,
-            None => default_of(name),
-        }
+        self.values.get(name).map_or_else(|| default_of(name), String::as_str)
     }
 
     /// Like [`text`](Self::text), but `None` if the text is empty.
     pub(crate) fn nonempty_text(&self, name: &str) -> Option<&str> {
         Some(self.text(name)).filter(|text| !text.is_empty())
+    }
+
+    pub(super) fn path(&self, name: &str) -> Option<PathBuf> {
+        self.nonempty_text(name).map(PathBuf::from)
     }
 
     /// Whether the flag, its environment variable or its key in the file was given.
@@ -279,7 +286,7 @@ enum Line {
 }
 
 pub(super) fn default_of(name: &str) -> &'static str {
-    FLAGS.iter().find(|flag| flag.name == name).map_or("", |flag| flag.default)
+    Flag::named(name).map_or("", |flag| flag.default)
 }
 
 pub(super) fn redacted(flag: &Flag, value: &str) -> String {
@@ -326,7 +333,7 @@ pub(super) fn checked(flag: &Flag, value: &str) -> Result<String, String> {
         },
         Kind::Duration => values::duration(value).map(|_| owned()).map_err(str::to_owned),
         Kind::Gates => gates::parse(value).map(|_| owned()),
-        Kind::Urls => urls::check(value).map(|()| owned()),
+        Kind::Urls => urls::parse(value).map(|_| owned()),
         Kind::OneOf(choices) if choices.contains(&value) => Ok(owned()),
         Kind::OneOf(choices) => Err(format!("invalid value (it must be one of {})", choices.join(", "))),
     };

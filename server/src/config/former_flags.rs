@@ -5,7 +5,7 @@
 //! line is rejected and a variable or key is ignored, as by etcd 3.7, and the message says what to use instead.
 
 use super::command_line::{FlagError, Flags, Source, checked, env_name};
-use super::flag_table::{Effect, FLAGS, Flag, Kind};
+use super::flag_table::{Effect, Flag, Kind};
 
 #[derive(Debug)]
 pub(super) struct FormerFlag {
@@ -150,7 +150,7 @@ impl FormerFlag {
 }
 
 fn current(name: &str) -> &'static Flag {
-    FLAGS.iter().find(|flag| flag.name == name).expect("the table names current flags")
+    Flag::named(name).expect("the table names current flags")
 }
 
 impl Flags {

@@ -7,37 +7,25 @@ use std::fmt::Write as _;
 
 use super::{ConfigError, reject, values};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    Alpha,
-    Beta,
-}
-
-impl Stage {
-    fn name(self) -> &'static str {
-        match self {
-            Stage::Alpha => "ALPHA",
-            Stage::Beta => "BETA",
-        }
-    }
-}
+const ALPHA: &str = "ALPHA";
+const BETA: &str = "BETA";
 
 #[derive(Debug)]
 struct KnownGate {
     name: &'static str,
     default: bool,
-    stage: Stage,
+    stage: &'static str,
     /// Why the gate has no effect in Graven; `None` if it has one.
     here: Option<&'static str>,
 }
 
-const fn known(name: &'static str, default: bool, stage: Stage, here: &'static str) -> KnownGate {
+const fn known(name: &'static str, default: bool, stage: &'static str, here: &'static str) -> KnownGate {
     KnownGate { name, default, stage, here: Some(here) }
 }
 
 /// A gate that works as in etcd.
 const fn used(name: &'static str) -> KnownGate {
-    KnownGate { name, default: false, stage: Stage::Alpha, here: None }
+    KnownGate { name, default: false, stage: ALPHA, here: None }
 }
 
 const ALL_ALPHA: &str = "AllAlpha";
@@ -46,16 +34,16 @@ const ALL_BETA: &str = "AllBeta";
 /// Sorted by name, as etcd lists them.
 const KNOWN: [KnownGate; 11] = [
     used(ALL_ALPHA),
-    known(ALL_BETA, false, Stage::Beta, "sets every BETA gate that is not set by itself"),
+    known(ALL_BETA, false, BETA, "sets every BETA gate that is not set by itself"),
     used("CompactHashCheck"),
-    known("FastLeaseKeepAlive", true, Stage::Beta, "keep-alives wait like linearizable reads"),
+    known("FastLeaseKeepAlive", true, BETA, "keep-alives wait like linearizable reads"),
     used("InitialCorruptCheck"),
     used("LeaseCheckpoint"),
-    known("LeaseCheckpointPersist", false, Stage::Alpha, "remaining times to live are always stored"),
-    known("PriorityRequest", false, Stage::Alpha, "revocations of leases always have priority"),
+    known("LeaseCheckpointPersist", false, ALPHA, "remaining times to live are always stored"),
+    known("PriorityRequest", false, ALPHA, "revocations of leases always have priority"),
     used("SetMemberLocalAddr"),
-    known("StopGRPCServiceOnDefrag", false, Stage::Alpha, "requests are served during a defragmentation"),
-    known("TxnModeWriteWithSharedBuffer", true, Stage::Beta, "transactions never copy a buffer of reads"),
+    known("StopGRPCServiceOnDefrag", false, ALPHA, "requests are served during a defragmentation"),
+    known("TxnModeWriteWithSharedBuffer", true, BETA, "transactions never copy a buffer of reads"),
 ];
 
 /// A feature gate with its setting.
@@ -88,9 +76,9 @@ pub(super) fn parse(text: &str) -> Result<Vec<FeatureGate>, String> {
     }
     let last = |name: &str| set.iter().rev().find(|(given, _)| *given == name).map(|(_, enabled)| *enabled);
     let gates = KNOWN.iter().map(|known| {
-        let all = if known.stage == Stage::Alpha { ALL_ALPHA } else { ALL_BETA };
+        let all = if known.stage == ALPHA { ALL_ALPHA } else { ALL_BETA };
         let enabled = last(known.name).or(last(all)).unwrap_or(known.default);
-        FeatureGate { name: known.name, stage: known.stage.name(), enabled }
+        FeatureGate { name: known.name, stage: known.stage, enabled }
     });
     Ok(gates.collect())
 }
@@ -120,7 +108,7 @@ pub(super) fn warnings(gates: &[FeatureGate]) -> impl Iterator<Item = String> {
 pub(super) fn help() -> String {
     let mut text = String::new();
     for known in &KNOWN {
-        let (name, stage, default) = (known.name, known.stage.name(), known.default);
+        let (name, stage, default) = (known.name, known.stage, known.default);
         let _ = writeln!(text, "      {name}=true|false ({stage} - default={default})");
     }
     text

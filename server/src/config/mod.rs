@@ -63,7 +63,8 @@ pub struct ConfigError {
 }
 
 impl ConfigError {
-    fn new(text: impl Into<String>) -> ConfigError {
+    /// An error with the exit code 1.
+    pub fn new(text: impl Into<String>) -> ConfigError {
         ConfigError { text: text.into(), exit_code: 1 }
     }
 
@@ -159,7 +160,7 @@ impl Config {
             name,
             cores,
             auth,
-            users_file: flags.nonempty_text("users-file").map(PathBuf::from),
+            users_file: flags.path("users-file"),
             root_password: flags.root_password.clone(),
             clients,
             membership: membership::from_flags(flags, &gates, cluster.election)?,

@@ -72,7 +72,7 @@ impl Storage {
         };
         Ok(Storage {
             data_dir,
-            wal_dir: flags.nonempty_text("wal-dir").map(PathBuf::from),
+            wal_dir: flags.path("wal-dir"),
             snapshot_count: match flags.uint("snapshot-count") {
                 0 => DEFAULT_SNAPSHOT_COUNT,
                 given => given,

@@ -203,7 +203,7 @@ fn host(listener: &Listener) -> String {
 }
 
 fn callers(flags: &Flags, names: &FlagNames) -> Result<Option<ClientAuth>, ConfigError> {
-    let authorities = flags.text(&format!("{}trusted-ca-file", names.prefix));
+    let authorities = flags.path(&format!("{}trusted-ca-file", names.prefix));
     let tell_name = flags.bool(&format!("{}client-cert-auth", names.prefix));
     let list = |name: &str| {
         let parts = flags.text(name).split(',').filter(|part| !part.is_empty());
@@ -233,13 +233,12 @@ fn callers(flags: &Flags, names: &FlagNames) -> Result<Option<ClientAuth>, Confi
             ));
         }
     };
-    if authorities.is_empty() && !tell_name {
+    if authorities.is_none() && !tell_name {
         return Ok(None);
     }
-    let path = |text: &str| (!text.is_empty()).then(|| PathBuf::from(text));
     Ok(Some(ClientAuth {
-        authorities: path(authorities),
-        revoked: path(flags.text(names.revoked)),
+        authorities,
+        revoked: flags.path(names.revoked),
         allowed,
         check_address: names.endpoint == Endpoint::Peer && !flags.bool("peer-skip-client-san-verification"),
         tell_name,
@@ -266,9 +265,8 @@ fn versions(flags: &Flags) -> Result<(Version, Version), ConfigError> {
 
 fn suites(flags: &Flags) -> Result<Vec<Suite>, ConfigError> {
     let names = flags.text("cipher-suites").split(',').filter(|name| !name.is_empty());
-    let known = |name| match Suite::known_to_go(name) {
-        Some(suite) => Ok(suite),
-        None => reject(format!("unexpected TLS cipher suite {name:?}")),
+    let known = |name| {
+        Suite::known_to_go(name).map_or_else(|| reject(format!("unexpected TLS cipher suite {name:?}")), Ok)
     };
     names.map(known).collect()
 }

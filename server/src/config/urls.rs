@@ -82,21 +82,14 @@ fn address(url: &Url) -> Result<Address, ConfigError> {
     }
 }
 
-pub(super) fn check(list: &str) -> Result<(), String> {
-    let mut given = list.split(',').filter(|_| !list.is_empty()).map(str::trim);
-    given.try_for_each(|given| Url::parse(given).map(drop))
+pub(super) fn parse(list: &str) -> Result<Vec<Url>, String> {
+    list.split(',').filter(|_| !list.is_empty()).map(|given| Url::parse(given.trim())).collect()
 }
 
 pub(super) fn of_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, ConfigError> {
     // An empty list means the default, which may be empty too.
-    let list = Some(flags.text(name)).filter(|list| !list.is_empty()).unwrap_or_else(|| default_of(name));
-    let mut urls = Vec::new();
-    for given in list.split(',').filter(|_| !list.is_empty()).map(str::trim) {
-        match Url::parse(given) {
-            Ok(url) => urls.push(url),
-            Err(reason) => return reject(format!("--{name}: {reason}")),
-        }
-    }
+    let list = flags.nonempty_text(name).unwrap_or_else(|| default_of(name));
+    let mut urls = parse(list).or_else(|reason| reject(format!("--{name}: {reason}")))?;
     urls.sort_by(|a, b| a.text.cmp(&b.text));
     Ok(urls)
 }

@@ -19,7 +19,7 @@ use api::etcdserverpb::{DeleteRangeRequest, RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::Contents;
 pub(crate) use long_range::{LongRange, SortedKeys};
-use net::front::grpc::{Frame, Status};
+use net::front::grpc::Status;
 pub(crate) use piece_sender::{PieceMemory, PieceSender, READ_TOO_SLOWLY, SENDER_BYTES};
 pub use range::append_range;
 pub(crate) use range::{HEADER, KVS, RangeSummary, append_one, append_within, effective_revision};
@@ -66,23 +66,6 @@ impl From<state::kv::Failure> for Failure {
         match failure {
             state::kv::Failure::Rejected(why) => why.into(),
             state::kv::Failure::Storage(error) => error.into(),
-        }
-    }
-}
-
-/// Frames the responses that are encoded by hand.
-///
-/// Frames the message that `body` appends. If `body` fails, the arena is cleared.
-pub(crate) fn build_frame<E>(
-    buffer: &mut BytesMut,
-    body: impl FnOnce(&mut BytesMut) -> Result<(), E>,
-) -> Result<Frame, E> {
-    let mut frame = Frame::build(buffer);
-    match body(frame.buffer()) {
-        Ok(()) => Ok(frame.finish()),
-        Err(failure) => {
-            buffer.clear();
-            Err(failure)
         }
     }
 }

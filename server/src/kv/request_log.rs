@@ -20,7 +20,6 @@ use state::kv::{Describe, Op, Operation, Txn, describe};
 use tracing::warn;
 
 use super::{RESPONSE_RANGE, RESPONSES, SUCCEEDED};
-use crate::logging::events;
 use crate::metrics::{Metrics, Request};
 
 // Fields of a response and its header.
@@ -45,7 +44,7 @@ macro_rules! request_stats {
         tracing::$level!(
             name: $name,
             {
-                "start time" = events::time(SystemTime::now() - $spent),
+                "start time" = crate::logging::timestamp(SystemTime::now() - $spent),
                 "time spent" = ?$spent,
                 remote = $client.map_or("No remote client info.".to_owned(), |address| address.to_string()),
                 "response type" = $path,
@@ -168,7 +167,7 @@ pub(crate) struct RequestStats {
 }
 
 /// Where a slow request spent its time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Phases {
     /// Waiting for the log write to start, or for the read index.
     pub(crate) queue: Duration,
@@ -278,7 +277,7 @@ pub(crate) fn warn_if_slow_maintenance(
 ) {
     let (apply, expected) = (received_at.elapsed(), metrics.slow_request);
     if apply > expected {
-        let phases = Phases { queue: Duration::ZERO, sync: Duration::ZERO, apply, send: Duration::ZERO };
+        let phases = Phases { apply, ..Phases::default() };
         let client = completions.client_address(id, received_at);
         RequestStats::unknown().warn_of_rpc(path, client, phases, expected, 1);
     }

@@ -2,7 +2,7 @@
 //! storage, snapshots and membership are in `state::events`.
 
 use std::sync::LazyLock;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use features::diagnosis::WitnessState;
 use net::front::LogRateLimiter;
@@ -10,11 +10,6 @@ use net::front::grpc::{self, Status};
 use server_base::admin_api::gravenpb::WitnessView;
 pub(crate) use state::events::*;
 use tracing::{error, info, warn};
-
-/// A point in time as the value of a field.
-pub(crate) fn time(at: SystemTime) -> String {
-    super::timestamp(at)
-}
 
 /// `--strict-reconfig-check` rejected a change. `what` is `add`, `remove` or `promote`.
 pub(crate) fn change_rejected(what: &str, member: u64, status: &Status) {
@@ -75,7 +70,7 @@ pub(crate) fn unhealthy(why: &Unhealthy, body: &str) {
             warn!(name: "starting", reason, "serving /health false")
         }
     }
-    warn!(name: "starting", output = body.trim_end(), status_code = UNAVAILABLE, "/health error");
+    warn!(name: "starting", output = body, status_code = UNAVAILABLE, "/health error");
 }
 
 /// `kind` is `livez` or `readyz`, and `reason` has a line for each check.

@@ -1,10 +1,12 @@
 //! A call's work on another thread: how the call resumes on its event loop, and what happens if it ends first.
 
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use base::mutants::fault;
 use bytes::BytesMut;
-use net::front::grpc::{CallId, Cancellation, Method, Status};
+use net::front::grpc::{Call, CallId, CallTimer, Cancellation, Metadata, Method, Status};
 use net::front::loops::{LoopId, LoopInbox, PostQueue};
 
 use crate::Member;
@@ -78,10 +80,35 @@ impl Member {
         let cancellation = self.cancellation(call);
         let queued = cancellation.clone();
         let is_abandoned = move || queued.is_canceled();
-        self.authorizer().passwords.run(is_abandoned, move || match slow(&member) {
+        self.authorizer().passwords.threads.run(is_abandoned, move || match slow(&member) {
             Ok(rest) => member.resume_on_loop(cancellation, rest),
             Err(status) => member.completions().complete(call, Err(status)),
         })
+    }
+}
+
+/// A copy of a call, for work that outlives its handler.
+#[derive(Clone)]
+pub(crate) struct SavedCall {
+    pub(crate) method: Method,
+    pub(crate) id: CallId,
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) now: Instant,
+    metadata: Metadata,
+    common_name: Option<String>,
+}
+
+impl SavedCall {
+    pub(crate) fn of(call: &Call<'_>) -> SavedCall {
+        let Call { method, id, address, now, .. } = *call;
+        let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
+        SavedCall { method, id, address, now, metadata, common_name }
+    }
+
+    pub(crate) fn resume<'c>(&'c self, laps: &'c CallTimer, buffer: &'c mut BytesMut) -> Call<'c> {
+        let SavedCall { method, id, address, now, ref metadata, .. } = *self;
+        let common_name = self.common_name.as_deref();
+        Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer }
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) use cluster::{
     CHECK_FAILED, EXPIRING, PROMOTION_ERRORS, RENEWALS_PATH, REPLICA_STATUS_PATH, RenewResult, WAITS_HEADER,
     WITNESS_CARRY_ON_PATH, WITNESS_FAILOVER_PATH, WITNESS_STORE_PATH, WITNESS_VIEW_PATH,
 };
-pub(crate) use continuation::Continuations;
+pub(crate) use continuation::{Continuations, SavedCall};
 #[cfg(test)]
 pub(crate) use environment::{BoxFuture, Environment};
 pub(crate) use environment::{ServerEnvironment, WitnessHost};

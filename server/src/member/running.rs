@@ -86,7 +86,7 @@ impl Member {
         Member {
             writes: WriteState::new(raft.proposer, ids, inbox.loops()),
             reads: ReadState::new(raft.reads, SnapshotSlots::default(), read_threads),
-            cluster: ClusterState::new(),
+            cluster: ClusterState::default(),
             health: HealthState::new(log_disk),
             limits,
             limiter: Arc::default(),

@@ -1,14 +1,12 @@
 //! The series of features that not every member uses: backups, limits, replicas and the witness.
 
-use std::fmt::Write as _;
-
 use features::backup::{Backup, Health, Risk};
 use features::diagnosis::WitnessState::{self, Alone, Changed, Refused, Unreachable};
 use server_base::admin_api::gravenpb::{
     LearnerLag, LimitStatus, LimitUsage, ReplicaStatusResponse, WitnessView,
 };
 
-use super::Metrics;
+use super::{Metrics, declare, render_value};
 
 // `graven_backup_*`: the state of the continuous backup.
 
@@ -42,30 +40,27 @@ pub(super) fn render_health(health: Health, text: &mut String) {
         ("gaps_total", &health.gaps, "Times that the backup restarted after a gap."),
     ];
     for (name, value, help) in families {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let name = format!("graven_backup_{name}");
-        writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}")
-            .expect("writing to a String cannot fail");
+        render_value(text, &format!("graven_backup_{name}"), help, value);
     }
 }
 
 pub(super) fn render_risk(found: Option<Risk>, text: &mut String) {
     let name = "graven_backup_at_risk";
     let help = "Whether the backup's directory is on a file system that is lost together with the member.";
-    text.push_str(&format!("# HELP {name} {help}\n# TYPE {name} gauge\n"));
+    declare(text, name, help);
     for risk in Risk::ALL {
         let (label, value) = (risk.name(), u8::from(found == Some(risk)));
         text.push_str(&format!("{name}{{file_system=\"{label}\"}} {value}\n"));
     }
 }
 
-/// A name, a type, a help text, and the value for one bound.
-type Family = (&'static str, &'static str, &'static str, fn(&LimitUsage) -> u64);
+/// A name, a help text, and the value for one bound.
+type Family = (&'static str, &'static str, fn(&LimitUsage) -> u64);
 
 const FAMILIES: [Family; 3] = [
-    ("graven_limit_max", "gauge", "A bound of a limit.", |usage| usage.bound.unwrap_or_default().max),
-    ("graven_limit_used", "gauge", "The size or the cluster's rate under a bound.", |usage| usage.used),
-    ("graven_limit_rejected_total", "counter", "Requests that this member rejected for a bound.", |usage| {
+    ("graven_limit_max", "A bound of a limit.", |usage| usage.bound.unwrap_or_default().max),
+    ("graven_limit_used", "The size or the cluster's rate under a bound.", |usage| usage.used),
+    ("graven_limit_rejected_total", "Requests that this member rejected for a bound.", |usage| {
         usage.rejected_here
     }),
 ];
@@ -75,8 +70,8 @@ pub(crate) fn render_limits(limits: &[LimitStatus], text: &mut String) {
     if limits.is_empty() {
         return;
     }
-    for (name, kind, help, value) in FAMILIES {
-        *text += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
+    for (name, help, value) in FAMILIES {
+        declare(text, name, help);
         for LimitStatus { id, usage, .. } in limits {
             for usage in usage {
                 let measure = features::limiter::measure_name(usage.bound.unwrap_or_default().measure());
@@ -118,7 +113,7 @@ pub(crate) fn render_replicas(status: &ReplicaStatusResponse, text: &mut String)
         ),
     ] {
         if !samples.is_empty() {
-            *text += &format!("# HELP {name} {help}\n# TYPE {name} gauge\n");
+            declare(text, name, help);
             text.extend(samples.iter().map(|sample| format!("{name}{sample}\n")));
         }
     }
@@ -148,9 +143,7 @@ pub(crate) fn render_witness(view: &WitnessView, text: &mut String) {
         ),
         ("writes_total", view.writes, "Writes of this member to the witness."),
     ] {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let name = format!("graven_witness_{name}");
-        *text += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
+        render_value(text, &format!("graven_witness_{name}"), help, value);
     }
 }
 

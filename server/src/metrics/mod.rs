@@ -215,6 +215,18 @@ fn with_go_bounds(text: &str) -> String {
     out
 }
 
+/// Begins a family in the text format. Its name says whether it is a counter or a gauge.
+fn declare(text: &mut String, name: &str, help: &str) {
+    let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+    *text += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
+}
+
+/// Writes a family that has one series, without labels.
+fn render_value(text: &mut String, name: &str, help: &str, value: impl std::fmt::Display) {
+    declare(text, name, help);
+    *text += &format!("{name} {value}\n");
+}
+
 /// Advances a counter to a total that is kept elsewhere.
 pub(crate) fn advance_counter(counter: &prometheus::IntCounter, total: u64) {
     counter.inc_by(total.saturating_sub(counter.get()));

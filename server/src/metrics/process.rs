@@ -10,46 +10,46 @@ use features::diagnosis::ThrottledTimes;
 use features::usage::{Figure, Figures};
 use rustix::process::{Resource, getrlimit};
 
+use super::{declare, render_value};
+
 /// Writes the families in the text format, and omits those that cannot be read.
 pub(super) fn render(out: &mut String) {
-    let mut gauge = |name: &str, kind: &str, help: &str, value: f64| {
-        let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
-    };
+    let mut write = |name: &str, help: &str, value: f64| render_value(out, name, help, value);
     let help = "Threads that the system has refused to start.";
-    gauge("graven_thread_start_failures_total", "counter", help, base::threads::failed_starts() as f64);
+    write("graven_thread_start_failures_total", help, base::threads::failed_starts() as f64);
     if let Some((open, files)) = open_and_max_files() {
         let (open, files) = (open as f64, files as f64);
-        gauge("os_fd_limit", "gauge", "The file descriptor limit.", files);
-        gauge("os_fd_used", "gauge", "The number of used file descriptors.", open);
-        gauge("process_max_fds", "gauge", "Maximum number of open file descriptors.", files);
-        gauge("process_open_fds", "gauge", "Number of open file descriptors.", open);
+        write("os_fd_limit", "The file descriptor limit.", files);
+        write("os_fd_used", "The number of used file descriptors.", open);
+        write("process_max_fds", "Maximum number of open file descriptors.", files);
+        write("process_open_fds", "Number of open file descriptors.", open);
     }
     let Some(stat) = host::read::<Stat>("/proc/self/stat") else { return };
     let help = "Total user and system CPU time spent in seconds.";
-    gauge("process_cpu_seconds_total", "counter", help, host::cpu_time(&stat).as_secs_f64());
+    write("process_cpu_seconds_total", help, host::cpu_time(&stat).as_secs_f64());
     if let Some((received, sent)) = network_bytes() {
         let help = "Number of bytes received by the process over the network.";
-        gauge("process_network_receive_bytes_total", "counter", help, received as f64);
+        write("process_network_receive_bytes_total", help, received as f64);
         let help = "Number of bytes sent by the process over the network.";
-        gauge("process_network_transmit_bytes_total", "counter", help, sent as f64);
+        write("process_network_transmit_bytes_total", help, sent as f64);
     }
     let resident = stat.rss as f64 * rustix::param::page_size() as f64;
-    gauge("process_resident_memory_bytes", "gauge", "Resident memory size in bytes.", resident);
+    write("process_resident_memory_bytes", "Resident memory size in bytes.", resident);
     if let Some(kernel) = host::read_in_units::<KernelStats>("/proc/stat") {
         let start = kernel.btime as f64 + host::duration_of(stat.starttime).as_secs_f64();
         let help = "Start time of the process since unix epoch in seconds.";
-        gauge("process_start_time_seconds", "gauge", help, start);
+        write("process_start_time_seconds", help, start);
     }
-    gauge("process_virtual_memory_bytes", "gauge", "Virtual memory size in bytes.", stat.vsize as f64);
+    write("process_virtual_memory_bytes", "Virtual memory size in bytes.", stat.vsize as f64);
     let max = getrlimit(Resource::As).current.map_or(-1.0, |limit| limit as f64);
     let help = "Maximum amount of virtual memory available in bytes.";
-    gauge("process_virtual_memory_max_bytes", "gauge", help, max);
+    write("process_virtual_memory_max_bytes", help, max);
 }
 
 /// One series for each limit of the process's cgroups.
 pub(crate) fn render_throttling(times: &ThrottledTimes, out: &mut String) {
     let (name, help) = (ThrottledTimes::METRIC, "Time during which a limit of a cgroup was used up.");
-    let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} counter");
+    declare(out, name, help);
     for (limit, time) in &times.0 {
         let (resource, limit) = limit.labels();
         let _ = writeln!(out, "{name}{{limit=\"{limit}\",resource=\"{resource}\"}} {}", time.as_secs_f64());

@@ -31,13 +31,13 @@ use super::witness_host::ServerWitnessHost;
 use super::{force, quota, readiness};
 use crate::Member;
 use crate::apply::{Applier, Dependencies, Handles, Waiter};
-use crate::audit::{AuditHandle, AuditWriter};
+use crate::audit::{self, AuditWriter};
 use crate::auth::Authorizer;
 use crate::config::Config;
 use crate::limits::{GRPC_OVERHEAD_BYTES, response_memory_limit};
 use crate::maintenance::{OnStall, Stall, Watchdog, WatchedDisk, Writes};
 use crate::member::{self, RaftHandles, RequestLimits, ServerEnvironment};
-use crate::metrics::{Metrics, advance_counter, render_replicas, render_witness};
+use crate::metrics::{Metrics, advance_counter};
 use crate::services::PeerHttpHandler;
 use crate::tasks::BackgroundTasks;
 use crate::transport::RaftTransport;
@@ -57,7 +57,7 @@ pub(super) struct Assembled {
     _periodic_thread: PeriodicThread,
     pub(super) data_dir: Arc<DataDir>,
     /// Shared with the thread that takes the requests to force.
-    audit: Arc<OnceLock<AuditHandle>>,
+    audit: Arc<OnceLock<Arc<audit::Queue>>>,
     /// This start has made the member a cluster of its own.
     is_forced: bool,
 }
@@ -76,7 +76,7 @@ impl Assembled {
     /// Gives the audit log the events of forcing.
     pub(super) fn attach_audit_log(&self, writer: Option<&AuditWriter>) {
         let Some(writer) = writer else { return };
-        let audit = self.audit.get_or_init(|| AuditHandle::of(writer));
+        let audit = self.audit.get_or_init(|| Arc::clone(&writer.queue));
         if self.is_forced {
             audit.write_event("forced");
         }
@@ -172,14 +172,18 @@ pub(super) fn assemble(
         if config.cluster.allow_outdated_etcd {
             handles.members.allow_outdated_etcd();
         }
-        machine.join_on_drop();
+        machine.maintainer_mut().join_on_drop();
         machine.set_data_dir(Arc::clone(&data_dir));
         let stop_flag = StopFlag::default();
         let is_stopping = Arc::clone(&stop_flag.0);
         let is_interrupted = hosting.interruption();
         machine.end_waits_when(Box::new(move || is_stopping.load(Ordering::Relaxed) || is_interrupted()));
         let proposer = Arc::<OnceLock<_>>::default();
-        machine.follow_memory(memory_follower(config, Arc::clone(&handles.budget), Arc::clone(&proposer)));
+        machine.maintainer_mut().follow_memory(memory_follower(
+            config,
+            Arc::clone(&handles.budget),
+            Arc::clone(&proposer),
+        ));
         let reject_duplicate = || {
             links
                 .reject_duplicate(&handles.members, &config.name)
@@ -253,7 +257,7 @@ pub(super) fn assemble(
         write_mode = raft.driver.policy.name(),
         loops = loops.inbox().loops(),
         compression_threads,
-        password_threads = member.authorizer().passwords.max_threads(),
+        password_threads = member.authorizer().passwords.threads.max_threads(),
         offloads_peer_writes = links.peers.offloads_writes(),
         "configured threads"
     );
@@ -278,7 +282,6 @@ pub(super) fn assemble(
     }
     let tasks = BackgroundTasks::spawn(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
-    connect_role_metrics(&member);
     member.start_health_history(config);
     Ok((
         Assembled {
@@ -298,18 +301,6 @@ pub(super) fn assemble(
         },
         loops,
     ))
-}
-
-fn connect_role_metrics(member: &Arc<Member>) {
-    // The member owns the metrics.
-    let weak = Arc::downgrade(member);
-    member.metrics().on_render(move |text| {
-        let Some(member) = weak.upgrade() else { return };
-        render_replicas(&member.replica_status(), text);
-        if let Some(view) = member.witness_view() {
-            render_witness(&view, text);
-        }
-    });
 }
 
 /// Reports the log's bytes before and after compression.

@@ -19,10 +19,9 @@ use super::force::{ForceFiles, PEER_TIMEOUT};
 use super::force_check::{ForceOptions, Refusal, decide, describe, find_peers, probe_peers};
 use super::hosting::Hosting;
 use super::{next_start, repair, sockets};
-use crate::audit::AuditHandle;
 use crate::config::{Config, LogOutput, Logging};
-use crate::logging::error_chain;
-use crate::{Member, logging};
+use crate::logging::{self, error_chain};
+use crate::{Member, audit};
 
 /// Unless the witness has refused its vote, a voter is forced only after this many election timeouts without a leader.
 const LEADERLESS_ELECTIONS: u32 = 5;
@@ -77,7 +76,7 @@ pub(super) struct ForceRequests {
     client: peers::Client,
     config: Config,
     /// Set once the audit log has started, if there is one.
-    pub(super) audit: Arc<OnceLock<AuditHandle>>,
+    pub(super) audit: Arc<OnceLock<Arc<audit::Queue>>>,
     is_embedded: bool,
     leaderless_since: Option<Instant>,
 }

@@ -90,10 +90,8 @@ fn check_writable(directory: &Path) -> Result<()> {
 }
 
 fn read_config(file: &Path) -> Result<Config> {
-    let words = ["--config-file".to_owned(), file.to_string_lossy().into_owned()];
-    let environment = std::env::vars_os()
-        .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()));
-    let Parsed::Run(flags) = Flags::parse(words, environment)? else { bail!("the file asks for help") };
+    let parsed = Flags::parse_with_environment(["--config-file".into(), file.into()])?;
+    let Parsed::Run(flags) = parsed else { bail!("the file asks for help") };
     Ok(Config::from_flags(&flags)?)
 }
 

@@ -25,7 +25,7 @@ use super::listener_tls::ListenerTls;
 use super::sockets::{self, Sockets};
 use crate::config::{self, Config, MemberSource};
 use crate::services::ConversionProbes;
-use crate::version::ETCD_VERSION;
+use crate::version::{ETCD_VERSION, version_in};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The peers of a joining member may be starting too. They are asked for this long, with this pause.
@@ -146,8 +146,7 @@ fn peers_of_joiner(
     hosting: &Hosting,
 ) -> Result<InitialPeers> {
     if let MemberSource::Listed(Ok(listed)) = &config.cluster.bootstrap.source {
-        let others = listed.0.iter().filter(|member| member.name != config.name);
-        urls.extend(others.flat_map(|member| member.peer_urls.clone()));
+        urls.extend(listed.urls_of_others(&config.name));
     }
     let Identity { cluster_id, member_id } = identity;
     let unfinished = format!("member {member_id:x} has not finished joining");
@@ -175,8 +174,7 @@ fn peers_of_joiner(
 /// The cluster version, if a peer responds and knows it.
 fn release_of_peers(client: &peers::Client, urls: &[String], limit: Duration) -> Option<Release> {
     let replies = peer_queries::all(client, urls, &peers::Request::get("/version"), limit, |response| {
-        let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
-        Some(Release::parse(body["etcdcluster"].as_str()?))
+        Some(Release::parse(&version_in(response, "etcdcluster")?))
     });
     replies.into_iter().filter_map(|reply| reply.response.ok()?).max()
 }

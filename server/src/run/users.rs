@@ -284,9 +284,7 @@ impl Editor<'_> {
 
     fn propose(&self, operation: Operation, request: impl Message + 'static) -> Result<(), Status> {
         let member = Arc::clone(self.0);
-        self.wait_for(
-            async move { member.with_timeout(member.propose_and_wait(operation, &request, None)).await },
-        )
+        self.wait_for(async move { member.commit(operation, &request).await })
     }
 
     fn wait_for(

@@ -76,6 +76,16 @@ impl<M> Admitted<M> {
     }
 }
 
+/// An admitted call whose handler is a task, and enforces its own timeouts.
+pub(super) struct TaskCall<M> {
+    pub(super) member: Arc<Member>,
+    pub(super) request: M,
+    pub(super) caller: Caller,
+    /// For the peers that the task asks on the caller's behalf.
+    pub(super) token: Option<String>,
+    pub(super) has_common_name: bool,
+}
+
 /// For requests that etcd does not validate before it reads data.
 pub(super) fn no_validation<M>(_: &M) -> Result<(), Status> {
     Ok(())
@@ -147,6 +157,24 @@ impl Admission<'_> {
     ) -> Outcome {
         let access = listed_access(self.call.method, self.call.metadata.extension());
         self.admit_unary(check, |_| access, handler)
+    }
+
+    /// Like [`Admission::admit_listed`], for a handler that is a task.
+    pub(super) fn admit_task<
+        M: Decode,
+        R: Message,
+        F: Future<Output = Result<R, Status>> + Send + 'static,
+    >(
+        self,
+        check: impl FnOnce(&M) -> Result<(), Status>,
+        handler: impl FnOnce(TaskCall<M>) -> F,
+    ) -> Outcome {
+        self.admit_listed(check, |member, call, Admitted { request, caller, .. }| {
+            let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
+            let has_common_name = call.common_name.is_some();
+            let task = |member| handler(TaskCall { member, request, caller, token, has_common_name });
+            member.respond_from_task(call.id, task)
+        })
     }
 
     /// Like [`Admission::admit_unary`], for a request that may add data. As in etcd, the quota is checked before

@@ -171,7 +171,7 @@ fn log_in(
     let (checker, checked) = (Arc::clone(member), Arc::clone(&login));
     let is_abandoned = move || checker.authorizer().passwords.end_if_canceled(&checked);
     let queued = Arc::clone(&login);
-    if !passwords.run(is_abandoned, move || verify_password(&owned, queued)) {
+    if !passwords.threads.run(is_abandoned, move || verify_password(&owned, queued)) {
         for LoginWaiter { cancellation, .. } in passwords.abandon(&login) {
             member.completions().complete(cancellation.call(), Err(grpc::REQUEST_TOO_MANY_REQUESTS));
         }
@@ -206,7 +206,7 @@ fn issue_token(member: &Arc<Member>, waiting: LoginWaiter, login: &LoginRequest)
     let Some(simple_token) = member.authorizer().token_prefix() else {
         let owned = Arc::clone(member);
         let sign = move || owned.completions().complete(call, signed_token(&owned, &name, password));
-        if !member.authorizer().passwords.run_signing(move || cancellation.is_canceled(), sign) {
+        if !member.authorizer().passwords.signers.run(move || cancellation.is_canceled(), sign) {
             member.completions().complete(call, Err(grpc::REQUEST_TOO_MANY_REQUESTS));
         }
         return;

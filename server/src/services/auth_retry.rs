@@ -10,14 +10,14 @@ use net::front::grpc::{
     StreamWaker, Timeout,
 };
 use net::front::loops::LoopId;
+use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
-use tokio::sync::oneshot::{self};
 
 use super::admission::{Admission, Attempt};
 use super::router::dispatch;
 use crate::Member;
 use crate::limits::MAINTENANCE_TIMEOUT;
-use crate::member::ReadLimits;
+use crate::member::{ReadLimits, SavedCall};
 
 /// The limit of what a stream may send while the member catches up.
 const MAX_BUFFERED_BYTES: usize = 4 << 20;
@@ -83,16 +83,14 @@ pub(super) fn retry_of(
     request: Bytes,
     attempt: Attempt,
 ) -> impl Fn(&Arc<Member>, ReadLimits) + Send + Sync + use<> {
-    let Call { method, id, address, now: received_at, .. } = *call;
-    let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
+    let saved = SavedCall::of(call);
     move |member: &Arc<Member>, resumed: ReadLimits| {
-        let (metadata, common_name, request) = (&metadata, common_name.as_deref(), request.clone());
         // The wait for the device is part of the request's time.
-        let now = if matches!(attempt, Attempt::AfterFetch(_)) { received_at } else { member.now() };
+        let now = if matches!(attempt, Attempt::AfterFetch(_)) { saved.now } else { member.now() };
         let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
-        let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
+        let (call, request) = (Call { now, ..saved.resume(laps, buffer) }, request.clone());
         if let Outcome::Ready(response) = dispatch(Admission { member, call, request, attempt, resumed }) {
-            member.completions().complete(id, response);
+            member.completions().complete(saved.id, response);
         }
     }
 }

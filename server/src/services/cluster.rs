@@ -13,7 +13,7 @@ use net::discovery::Url;
 use net::front::grpc::{self, Call, Frame, Outcome, Status};
 use state::cluster::listed;
 
-use super::admission::Admitted;
+use super::admission::{Admitted, TaskCall};
 use crate::Member;
 
 /// etcd validates the URLs before it authorizes the caller.
@@ -32,57 +32,42 @@ fn peer_urls(given: &[String]) -> Result<Vec<String>, Status> {
     Ok(urls)
 }
 
-pub(super) fn member_add(
-    member: &Arc<Member>,
-    call: Call<'_>,
-    admitted: Admitted<MemberAddRequest>,
-) -> Outcome {
-    member.respond_from_task(call.id, async move |member| {
-        let (peer_urls, is_learner) = (peer_urls(&admitted.request.peer_urls)?, admitted.request.is_learner);
-        let id = member.unused_member_id(&peer_urls);
-        let new = MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() };
-        member.add_member(&new).await?;
-        let members = member.members().get().listed();
-        Ok(MemberAddResponse { header: Some(member.header(0)), member: Some(listed(&new)), members })
-    })
+pub(super) async fn member_add(call: TaskCall<MemberAddRequest>) -> Result<MemberAddResponse, Status> {
+    let TaskCall { member, request, .. } = call;
+    let (peer_urls, is_learner) = (peer_urls(&request.peer_urls)?, request.is_learner);
+    let id = member.unused_member_id(&peer_urls);
+    let new = MemberRecord { id, peer_urls, is_learner, ..MemberRecord::default() };
+    member.add_member(&new).await?;
+    let members = member.members().get().listed();
+    Ok(MemberAddResponse { header: Some(member.header(0)), member: Some(listed(&new)), members })
 }
 
-pub(super) fn member_remove(
-    member: &Arc<Member>,
-    call: Call<'_>,
-    admitted: Admitted<MemberRemoveRequest>,
-) -> Outcome {
-    member.respond_from_task(call.id, async move |member| {
-        member.remove_member(admitted.request.id).await?;
-        let mut members = member.members().get().listed();
-        members.retain(|listed| listed.id != admitted.request.id);
-        Ok(MemberRemoveResponse { header: Some(member.header(0)), members })
-    })
+pub(super) async fn member_remove(
+    call: TaskCall<MemberRemoveRequest>,
+) -> Result<MemberRemoveResponse, Status> {
+    let TaskCall { member, request, .. } = call;
+    member.remove_member(request.id).await?;
+    let mut members = member.members().get().listed();
+    members.retain(|listed| listed.id != request.id);
+    Ok(MemberRemoveResponse { header: Some(member.header(0)), members })
 }
 
-pub(super) fn member_update(
-    member: &Arc<Member>,
-    call: Call<'_>,
-    admitted: Admitted<MemberUpdateRequest>,
-) -> Outcome {
-    member.respond_from_task(call.id, async move |member| {
-        member.update_member(admitted.request.id, peer_urls(&admitted.request.peer_urls)?).await?;
-        Ok(MemberUpdateResponse { header: Some(member.header(0)), members: member.members().get().listed() })
-    })
+pub(super) async fn member_update(
+    call: TaskCall<MemberUpdateRequest>,
+) -> Result<MemberUpdateResponse, Status> {
+    let TaskCall { member, request, .. } = call;
+    member.update_member(request.id, peer_urls(&request.peer_urls)?).await?;
+    Ok(MemberUpdateResponse { header: Some(member.header(0)), members: member.members().get().listed() })
 }
 
-pub(super) fn member_promote(
-    member: &Arc<Member>,
-    call: Call<'_>,
-    admitted: Admitted<MemberPromoteRequest>,
-) -> Outcome {
-    let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
-    member.respond_from_task(call.id, async move |member| {
-        let members = member.promote_member(admitted.request.id, token).await?;
-        Ok(MemberPromoteResponse {
-            header: Some(member.header(0)),
-            members: members.iter().map(listed).collect(),
-        })
+pub(super) async fn member_promote(
+    call: TaskCall<MemberPromoteRequest>,
+) -> Result<MemberPromoteResponse, Status> {
+    let TaskCall { member, request, token, .. } = call;
+    let members = member.promote_member(request.id, token).await?;
+    Ok(MemberPromoteResponse {
+        header: Some(member.header(0)),
+        members: members.iter().map(listed).collect(),
     })
 }
 

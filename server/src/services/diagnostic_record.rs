@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use features::usage::{Scope, restrict_record};
-use net::front::grpc::{Call, CallId, Metadata, Outcome};
+use net::front::grpc::{CallId, Metadata, Status};
 use net::front::http::HttpRequest;
 use peers::Request;
 use prost::Message;
@@ -15,7 +15,7 @@ use server_base::admin_api::gravenpb::{RecordRequest, RecordResponse, RecordedMe
 use state::auth::Access;
 use tokio::task::JoinSet;
 
-use super::admission::Admitted;
+use super::admission::TaskCall;
 use crate::Member;
 use crate::auth::Credentials;
 
@@ -26,16 +26,14 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Less than a peer waits, so that it learns the reason.
 const DISK_TIMEOUT: Duration = Duration::from_millis(2500);
 
-pub(super) fn read(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<RecordRequest>) -> Outcome {
-    let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
-    member.respond_from_task(call.id, async move |member| {
-        let readable = member.authorizer().readable(&admitted.caller)?;
-        let readable = if member.health.availability.may_show_names() { readable } else { Some(Vec::new()) };
-        let root_token = token.as_deref().filter(|_| readable.is_none());
-        let members = records(&member, &admitted.request, &Scope::new(readable), root_token).await;
-        member.authorizer().confirm(&admitted.caller)?;
-        Ok(RecordResponse { header: Some(member.header_now()), members })
-    })
+pub(super) async fn read(call: TaskCall<RecordRequest>) -> Result<RecordResponse, Status> {
+    let TaskCall { member, request, caller, token, .. } = call;
+    let readable = member.authorizer().readable(&caller)?;
+    let readable = if member.health.availability.may_show_names() { readable } else { Some(Vec::new()) };
+    let root_token = token.as_deref().filter(|_| readable.is_none());
+    let members = records(&member, &request, &Scope::new(readable), root_token).await;
+    member.authorizer().confirm(&caller)?;
+    Ok(RecordResponse { header: Some(member.header_now()), members })
 }
 
 /// The records for a valid request, as far as a caller with this scope may see them.
@@ -84,7 +82,7 @@ pub(super) fn peer_may_see_names(member: &Member, http: &HttpRequest) -> bool {
         let credentials = Credentials::new(&metadata, None, CallId::none().loop_id(), member.now());
         member.authorizer().admit(credentials, Access::Admin, member.reader()).is_ok()
     });
-    is_root || member.health.settings().peers_need_certificates
+    is_root || member.health.history.settings().peers_need_certificates
 }
 
 async fn record_of(member: &Member, id: u64, request: Request) -> Result<RecordedMember, String> {

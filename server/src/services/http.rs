@@ -28,7 +28,7 @@ pub(super) fn for_metrics_listener(member: &Arc<Member>, page: Page, request: &H
     }
     match page.check_state(member) {
         Ok(()) => serve_endpoint(member, page, request),
-        Err(status) => plain_error(503, &status.message).into(),
+        Err(status) => plain_text(503, &status.message).into(),
     }
 }
 
@@ -77,7 +77,7 @@ pub(super) fn for_clients(
 pub(super) fn rejection(options: &HttpOptions, request: &HttpRequest) -> Option<HttpResponse> {
     let host = (!request.secure).then(|| host(request)).filter(|host| !options.allows_host(host))?;
     tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
-    Some(plain_error(421, &unknown_host(&host)))
+    Some(plain_text(421, &unknown_host(&host)))
 }
 
 fn host(request: &HttpRequest) -> String {
@@ -107,8 +107,8 @@ This requirement has been added to help prevent \"DNS Rebinding\" attacks (CVE-2
     )
 }
 
-/// An error response as Go's HTTP server writes it.
-pub(super) fn plain_error(status: u16, text: &str) -> HttpResponse {
+/// A line of text, as Go's HTTP server writes an error.
+pub(super) fn plain_text(status: u16, text: &str) -> HttpResponse {
     let mut response = HttpResponse::text(status, format!("{text}\n"));
     response.headers.push(("X-Content-Type-Options", "nosniff".into()));
     response

@@ -165,7 +165,7 @@ async fn rewrite(member: Arc<Member>, keys: Vec<(Bytes, i64)>) -> Result<(), Sta
         let put = PutRequest { key, ignore_value: true, ignore_lease: true, ..PutRequest::default() };
         let success = vec![RequestOp { request: Some(request_op::Request::RequestPut(put)) }];
         let request = TxnRequest { compare: vec![compare], success, failure: Vec::new() };
-        member.with_timeout(member.propose_and_wait(Operation::Txn, &request, None)).await?;
+        member.commit(Operation::Txn, &request).await?;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use server_base::admin_api::gravenpb as pb;
 use state::auth::Access;
 use state::kv::Operation;
 
-use super::admission::Admitted;
+use super::admission::{Admitted, TaskCall};
 use super::limit_confirmation::check_kubernetes;
 use crate::Member;
 use crate::auth::Caller;
@@ -25,67 +25,57 @@ const MAX_DELETED_EXPIRED: usize = 16;
 const SCAN_WAIT: Duration = Duration::from_secs(2);
 const SCAN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-pub(super) fn set(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<pb::SetLimitRequest>) -> Outcome {
-    set_for(member, call, admitted.request, admitted.caller, None)
+pub(super) async fn set(call: TaskCall<pb::SetLimitRequest>) -> Result<pb::SetLimitResponse, Status> {
+    set_for(&call, &call.request, None).await
 }
 
-pub(super) fn set_expiring(
-    member: &Arc<Member>,
-    call: Call<'_>,
-    admitted: Admitted<pb::SetExpiringLimitRequest>,
-) -> Outcome {
-    let Admitted { request, caller, .. } = admitted;
-    set_for(member, call, request.limit.unwrap_or_default(), caller, Some(request.seconds))
+pub(super) async fn set_expiring(
+    call: TaskCall<pb::SetExpiringLimitRequest>,
+) -> Result<pb::SetLimitResponse, Status> {
+    set_for(&call, &call.request.limit.clone().unwrap_or_default(), Some(call.request.seconds)).await
 }
 
-fn set_for(
-    member: &Arc<Member>,
-    call: Call<'_>,
-    request: pb::SetLimitRequest,
-    caller: Caller,
+async fn set_for<M>(
+    call: &TaskCall<M>,
+    request: &pb::SetLimitRequest,
     seconds: Option<u64>,
-) -> Outcome {
-    let is_unnamed = !caller.is_authenticated() && call.common_name.is_none();
-    member.respond_from_task(call.id, async move |member| {
-        let mut limit = Limit::new(request.target.as_ref(), &request.bounds)?;
-        if let Some(seconds) = seconds {
-            limit = limit.expiring(seconds, member.environment.unix_time())?;
+) -> Result<pb::SetLimitResponse, Status> {
+    let TaskCall { member, caller, .. } = call;
+    let is_unnamed = !caller.is_authenticated() && !call.has_common_name;
+    let mut limit = Limit::new(request.target.as_ref(), &request.bounds)?;
+    if let Some(seconds) = seconds {
+        limit = limit.expiring(seconds, member.environment.unix_time())?;
+    }
+    let target = limit.target.clone();
+    if !request.confirmed {
+        check_kubernetes(member, &target).await?;
+    }
+    member.with_timeout(store(member, caller, limit)).await?;
+    let scanned = async {
+        while member.limiter.needs_scan() {
+            member.sleep(SCAN_POLL_INTERVAL).await;
         }
-        let target = limit.target.clone();
-        if !request.confirmed {
-            check_kubernetes(&member, &target).await?;
-        }
-        member.with_timeout(store(&member, &caller, limit)).await?;
-        let scanned = async {
-            while member.limiter.needs_scan() {
-                member.sleep(SCAN_POLL_INTERVAL).await;
-            }
-        };
-        member.within(SCAN_WAIT, scanned).await;
-        Ok(pb::SetLimitResponse {
-            header: Some(member.header_now()),
-            limit: member.limiter.status(&target, member.now()),
-            may_have_etcd: member.members().may_have_etcd(member.member_id()),
-            accepts_unnamed_clients: is_unnamed && target.client().is_some(),
-        })
+    };
+    member.within(SCAN_WAIT, scanned).await;
+    Ok(pb::SetLimitResponse {
+        header: Some(member.header_now()),
+        limit: member.limiter.status(&target, member.now()),
+        may_have_etcd: member.members().may_have_etcd(member.member_id()),
+        accepts_unnamed_clients: is_unnamed && target.client().is_some(),
     })
 }
 
-pub(super) fn remove(
-    member: &Arc<Member>,
-    call: Call<'_>,
-    admitted: Admitted<pb::RemoveLimitRequest>,
-) -> Outcome {
-    let Admitted { request, caller, .. } = admitted;
-    member.respond_from_task(call.id, async move |member| {
-        let target = Target::new(request.target.as_ref())?;
-        let versions = current_versions(&member, &caller, &target).await?;
-        member.with_timeout(delete(&member, &versions)).await?;
-        if !versions.is_empty() {
-            tracing::info!(user = caller.name(), limit = %target, "removed a limit");
-        }
-        Ok(pb::RemoveLimitResponse { header: Some(member.header_now()), removed: !versions.is_empty() })
-    })
+pub(super) async fn remove(
+    call: TaskCall<pb::RemoveLimitRequest>,
+) -> Result<pb::RemoveLimitResponse, Status> {
+    let TaskCall { member, request, caller, .. } = call;
+    let target = Target::new(request.target.as_ref())?;
+    let versions = current_versions(&member, &caller, &target).await?;
+    member.with_timeout(delete(&member, &versions)).await?;
+    if !versions.is_empty() {
+        tracing::info!(user = caller.name(), limit = %target, "removed a limit");
+    }
+    Ok(pb::RemoveLimitResponse { header: Some(member.header_now()), removed: !versions.is_empty() })
 }
 
 pub(super) fn list(
@@ -101,21 +91,17 @@ pub(super) fn list(
     })
 }
 
-pub(super) fn expiries(
-    member: &Arc<Member>,
-    call: Call<'_>,
-    admitted: Admitted<pb::LimitExpiriesRequest>,
-) -> Outcome {
-    let is_linearizable = admitted.request.linearizable;
-    member.respond_from_task(call.id, async move |member| {
-        if is_linearizable {
-            member.catch_up().await?;
-            member.load_limits();
-        }
-        Ok(pb::LimitExpiriesResponse {
-            header: Some(member.header_now()),
-            expiries: member.limiter.expiries(member.environment.unix_time()),
-        })
+pub(super) async fn expiries(
+    call: TaskCall<pb::LimitExpiriesRequest>,
+) -> Result<pb::LimitExpiriesResponse, Status> {
+    let TaskCall { member, request, .. } = call;
+    if request.linearizable {
+        member.catch_up().await?;
+        member.load_limits();
+    }
+    Ok(pb::LimitExpiriesResponse {
+        header: Some(member.header_now()),
+        expiries: member.limiter.expiries(member.environment.unix_time()),
     })
 }
 
@@ -179,43 +165,39 @@ async fn delete(member: &Member, versions: &[StoredLimit]) -> Result<(), Status>
 
 const RECENT_SECONDS: u64 = 60;
 
-pub(super) fn dry_run(
-    member: &Arc<Member>,
-    call: Call<'_>,
-    admitted: Admitted<pb::DryRunLimitRequest>,
-) -> Outcome {
-    let Admitted { request, caller, .. } = admitted;
-    member.respond_from_task(call.id, async move |member| {
-        let limit = Limit::new(request.target.as_ref(), &request.bounds)?;
-        if limit.target.client().is_none() && limit.target.name().len() > MAX_SAMPLED_KEY_BYTES {
-            let message = format!(
-                "graven: a dry run knows only the first {MAX_SAMPLED_KEY_BYTES} bytes of a request's key"
-            );
-            return Err(Status::new(Code::InvalidArgument, message));
-        }
-        super::usage::require_counting(&member)?;
-        let risk = match check_kubernetes(&member, &limit.target).await {
-            Ok(()) => String::new(),
-            Err(status) if status.code == Code::FailedPrecondition => status.message.to_string(),
-            Err(status) => return Err(status),
-        };
-        // Canceling this task drops `waiting`, which stops the scan.
-        let (owned, waiting) = (Arc::clone(&member), Arc::new(()));
-        let (task, with_sizes) = (Arc::downgrade(&waiting), request.with_sizes);
-        let work = move || {
-            let sizes = if with_sizes { sizes(&owned, &limit, &task) } else { Ok(Vec::new()) };
-            let covers = |user: &str, key: &[u8]| limit.target.covers(user, key);
-            (sizes, owned.metrics().statistics.traffic_steps(RECENT_SECONDS, covers))
-        };
-        let (sizes, (steps, step_seconds)) = member.run_blocking(work).await.ok_or(grpc::STOPPED)?;
-        member.authorizer().confirm(&caller)?;
-        Ok(pb::DryRunLimitResponse {
-            header: Some(member.header_now()),
-            steps,
-            step_seconds,
-            sizes: sizes?,
-            risk,
-        })
+pub(super) async fn dry_run(
+    call: TaskCall<pb::DryRunLimitRequest>,
+) -> Result<pb::DryRunLimitResponse, Status> {
+    let TaskCall { member, request, caller, .. } = call;
+    let limit = Limit::new(request.target.as_ref(), &request.bounds)?;
+    if limit.target.client().is_none() && limit.target.name().len() > MAX_SAMPLED_KEY_BYTES {
+        let message = format!(
+            "graven: a dry run knows only the first {MAX_SAMPLED_KEY_BYTES} bytes of a request's key"
+        );
+        return Err(Status::new(Code::InvalidArgument, message));
+    }
+    super::usage::require_counting(&member)?;
+    let risk = match check_kubernetes(&member, &limit.target).await {
+        Ok(()) => String::new(),
+        Err(status) if status.code == Code::FailedPrecondition => status.message.to_string(),
+        Err(status) => return Err(status),
+    };
+    // Canceling this task drops `waiting`, which stops the scan.
+    let (owned, waiting) = (Arc::clone(&member), Arc::new(()));
+    let (task, with_sizes) = (Arc::downgrade(&waiting), request.with_sizes);
+    let work = move || {
+        let sizes = if with_sizes { sizes(&owned, &limit, &task) } else { Ok(Vec::new()) };
+        let covers = |user: &str, key: &[u8]| limit.target.covers(user, key);
+        (sizes, owned.metrics().statistics.traffic_steps(RECENT_SECONDS, covers))
+    };
+    let (sizes, (steps, step_seconds)) = member.run_blocking(work).await.ok_or(grpc::STOPPED)?;
+    member.authorizer().confirm(&caller)?;
+    Ok(pb::DryRunLimitResponse {
+        header: Some(member.header_now()),
+        steps,
+        step_seconds,
+        sizes: sizes?,
+        risk,
     })
 }
 

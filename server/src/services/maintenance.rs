@@ -14,7 +14,7 @@ use state::alarm::StatusText;
 use state::cluster::Version;
 use state::kv::Operation;
 
-use super::admission::Admitted;
+use super::admission::{Admitted, TaskCall};
 use crate::Member;
 use crate::kv::Failure;
 use crate::kv::request_log::warn_if_slow_maintenance;
@@ -61,16 +61,11 @@ pub(super) fn status(member: &Arc<Member>, call: Call<'_>, _: Admitted<StatusReq
 }
 
 /// The response has no header, as in etcd.
-pub(super) fn move_leader(
-    member: &Arc<Member>,
-    call: Call<'_>,
-    admitted: Admitted<MoveLeaderRequest>,
-) -> Outcome {
-    member.respond_from_task(call.id, async move |member| {
-        let to = admitted.request.target_id;
-        crate::tasks::clear_checkpoints_before_transfer(&member, to).await;
-        member.move_leader(to).await.map(|()| MoveLeaderResponse::default())
-    })
+pub(super) async fn move_leader(call: TaskCall<MoveLeaderRequest>) -> Result<MoveLeaderResponse, Status> {
+    let TaskCall { member, request, .. } = call;
+    let to = request.target_id;
+    crate::tasks::clear_checkpoints_before_transfer(&member, to).await;
+    member.move_leader(to).await.map(|()| MoveLeaderResponse::default())
 }
 
 pub(super) fn downgrade(

@@ -9,17 +9,16 @@ use net::front::grpc::{self, CallId, Metadata, Status};
 use net::front::http::{HttpRequest, HttpResponse};
 use prost::Message;
 use state::auth::Access;
-use state::cluster::{GRAVEN_HEADER, members_to_json};
+use state::cluster::{GRAVEN_HEADER, Witness, members_to_json};
 
 use super::diagnostic_record::{RECORD_PATH, record_for_peer};
 use super::doctor::{FACTS_PATH, facts_for_peer};
-use super::http::plain_error;
+use super::http::plain_text;
 use super::probes::http_version;
-use super::witness_admin::{check_carry_on_for_peer, check_store_for_peer};
 use crate::Member;
 use crate::auth::Credentials;
 use crate::member::{
-    EXPIRING, PROMOTION_ERRORS, RENEWALS_PATH, REPLICA_STATUS_PATH, RenewResult, WAITS_HEADER,
+    CHECK_FAILED, EXPIRING, PROMOTION_ERRORS, RENEWALS_PATH, REPLICA_STATUS_PATH, RenewResult, WAITS_HEADER,
     WITNESS_CARRY_ON_PATH, WITNESS_FAILOVER_PATH, WITNESS_STORE_PATH, WITNESS_VIEW_PATH,
 };
 use crate::tasks::{CHECKSUM_PATH, LIMIT_REPORT_PATH, RevisionBody, local_checksum, local_hash};
@@ -68,7 +67,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
         ("GET", "/members") => Ok(HttpResponse::json(members_to_json(&member.members().get().members))),
         // etcd would stop all writes if this hash differed.
         ("GET", "/members/hashkv") if member.is_replica() => {
-            Err(plain_error(503, "a replica checks its own hash"))
+            Err(plain_text(503, "a replica checks its own hash"))
         }
         ("GET", "/members/hashkv") => hash(member, request).await,
         ("GET", CHECKSUM_PATH) => {
@@ -90,10 +89,12 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             Ok(HttpResponse::text(200, time.as_millis().to_string()))
         }
         ("POST", WITNESS_STORE_PATH) => {
-            check_store_for_peer(member, &request.body).await.ok_or_else(bad_request)
+            let witness = Witness::decode(&request.body).ok_or_else(bad_request)?;
+            Ok(response_to_check(member.check_witness_store(&witness).await))
         }
         ("POST", WITNESS_CARRY_ON_PATH) => {
-            check_carry_on_for_peer(member, &request.body).await.ok_or_else(bad_request)
+            let leaving = str::from_utf8(&request.body).ok().and_then(|id| id.parse().ok());
+            Ok(response_to_check(member.check_carries_on(leaving.ok_or_else(bad_request)?).await))
         }
         ("POST", "/leases") => renew(member, request).await,
         ("POST", RENEWALS_PATH) => {
@@ -107,13 +108,13 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
         ("POST", "/leases/internal") => time_to_live(member, request).await,
         ("POST", PROMOTE) => promote(member, request).await.map_err(|status| {
             let known = PROMOTION_ERRORS.into_iter().find(|(known, ..)| *known == status);
-            known.map_or_else(|| unavailable(status), |(_, code, text)| plain_error(code, text))
+            known.map_or_else(|| unavailable(status), |(_, code, text)| plain_text(code, text))
         }),
         (_, "/version" | "/members" | "/members/hashkv" | "/downgrade/enabled") => {
             Err(HttpResponse::method_not_allowed())
         }
         (_, "/leases" | "/leases/internal" | PROMOTE) => {
-            let mut response = plain_error(405, "Method Not Allowed");
+            let mut response = plain_text(405, "Method Not Allowed");
             response.headers.push(("Allow", "POST".to_owned()));
             Err(response)
         }
@@ -123,7 +124,7 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
 
 async fn hash(member: &Arc<Member>, request: &HttpRequest) -> Page {
     let RevisionBody { revision } = serde_json::from_slice(&request.body).map_err(|_| bad_request())?;
-    let rejected = |status: Status| plain_error(400, status.message.trim_start_matches("etcdserver: "));
+    let rejected = |status: Status| plain_text(400, status.message.trim_start_matches("etcdserver: "));
     let page = local_hash(member, revision).await.map_err(rejected)?;
     Ok(HttpResponse::json(serde_json::to_string(&page).expect("numbers have a JSON form")))
 }
@@ -142,7 +143,7 @@ async fn renew(member: &Member, request: &HttpRequest) -> Page {
         }
     };
     match member.with_timeout(renewal).await.map_err(unavailable)? {
-        RenewResult::Expiring => Err(plain_error(503, EXPIRING)),
+        RenewResult::Expiring => Err(plain_text(503, EXPIRING)),
         RenewResult::Seconds(0) => Err(no_such_lease()),
         RenewResult::Seconds(ttl) => Ok(protobuf(&LeaseKeepAliveResponse { header: None, id, ttl })),
     }
@@ -183,15 +184,19 @@ fn encoded_protobuf(body: Vec<u8>) -> HttpResponse {
 }
 
 fn bad_request() -> HttpResponse {
-    plain_error(400, "error unmarshalling request")
+    plain_text(400, "error unmarshalling request")
 }
 
 /// Clients abandon their lease on this error, so only a confirmed leader returns it.
 fn no_such_lease() -> HttpResponse {
-    plain_error(404, "lease not found")
+    plain_text(404, "lease not found")
 }
 
 /// The peer will retry.
 fn unavailable(status: Status) -> HttpResponse {
-    plain_error(503, &status.message)
+    plain_text(503, &status.message)
+}
+
+fn response_to_check(result: Result<(), String>) -> HttpResponse {
+    result.map_or_else(|reason| HttpResponse::text(CHECK_FAILED, reason), |()| HttpResponse::text(200, ""))
 }

@@ -12,6 +12,7 @@ use net::front::grpc::{
 use net::front::http::{HttpOutcome, HttpRequest, HttpResponse};
 use state::alarm::AlarmName;
 
+use super::http::plain_text;
 use crate::Member;
 use crate::logging::events::{self, Unhealthy};
 use crate::member::{NOT_PROPOSED, ReadCaller, StartPhase};
@@ -234,15 +235,11 @@ fn run_checks(
     if !healthy {
         events::checks_failed(kind, &lines);
     }
-    let (status, body) = match (healthy, verbose) {
-        // Go appends its own newline to an error text.
-        (false, _) => (503, lines + "\n"),
-        (true, true) => (200, lines + "ok\n"),
-        (true, false) => (200, "ok\n".into()),
-    };
-    let mut response = HttpResponse::text(status, body);
-    response.headers.push(("X-Content-Type-Options", "nosniff".into()));
-    response
+    match (healthy, verbose) {
+        (false, _) => plain_text(503, &lines),
+        (true, true) => plain_text(200, &(lines + "ok")),
+        (true, false) => plain_text(200, "ok"),
+    }
 }
 
 fn health(member: &Member, result: Result<(), Unhealthy>) -> HttpResponse {
@@ -254,11 +251,9 @@ fn health(member: &Member, result: Result<(), Unhealthy>) -> HttpResponse {
         Err(reason) => {
             member.metrics().server_health_failures.inc();
             let quoted = serde_json::Value::from(reason.to_string());
-            let body = format!("{{\"health\":\"false\",\"reason\":{quoted}}}\n");
+            let body = format!("{{\"health\":\"false\",\"reason\":{quoted}}}");
             events::unhealthy(&reason, &body);
-            let mut response = HttpResponse::text(503, body);
-            response.headers.push(("X-Content-Type-Options", "nosniff".into()));
-            response
+            plain_text(503, &body)
         }
     }
 }

@@ -23,15 +23,15 @@ use net::front::grpc::{
 };
 use net::spans::Span;
 use prost::Message;
+use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
-use tokio::sync::oneshot::{self};
 
 use super::admission::Handler;
 use super::tracing_spans;
 use crate::auth::Caller;
 use crate::kv::{
     Failure, HEADER, KVS, LongRange, RangeSummary, SortedKeys, append_key, append_one, append_range,
-    build_frame, effective_revision, limit_of,
+    effective_revision, limit_of,
 };
 use crate::member::Start;
 use crate::metrics::Operations;
@@ -296,34 +296,29 @@ impl Cursor {
     /// Reads keys until the chunk has its number of keys, or `max_bytes`.
     fn chunk(&mut self, view: Contents<'_>, member: &Member, max_bytes: usize) -> Result<Chunk, Failure> {
         let (current, at) = self.pin(view)?;
-        let buffer = &mut BytesMut::new();
-        let header = member.header(current);
+        let (mut buffer, header) = (BytesMut::new(), member.header(current));
+        let mut frame = Frame::build(&mut buffer);
+        let out = frame.buffer();
         if self.request.count_only {
-            let frame = build_frame(buffer, |out| {
-                wire::nested(out, RANGE_RESPONSE, |out| append_range(view, &self.request, &header, out))
-            })?;
-            return Ok(Chunk { frame, last: true });
+            wire::nested(out, RANGE_RESPONSE, |out| append_range(view, &self.request, &header, out))?;
+            return Ok(Chunk { frame: frame.finish(), last: true });
         }
         effective_revision(view, at)?;
-        let mut last = false;
-        let frame = build_frame::<Failure>(buffer, |out| {
-            let before = out.len();
-            wire::nested::<Failure>(out, RANGE_RESPONSE, |out| {
-                let end = match self.request.sort_target == SortTarget::Key as i32 {
-                    true => self.append(view, at, max_bytes, out)?,
-                    false => self.append_sorted(view, at, max_bytes, out)?,
-                };
-                last = end.is_some();
-                if let Some(summary) = end {
-                    wire::message(out, HEADER, &header);
-                    summary.append(out);
-                }
-                Ok(())
-            })?;
-            self.resize(out.len() - before, member.limits.max_request_bytes);
+        let (before, mut last) = (out.len(), false);
+        wire::nested::<Failure>(out, RANGE_RESPONSE, |out| {
+            let end = match self.request.sort_target == SortTarget::Key as i32 {
+                true => self.append(view, at, max_bytes, out)?,
+                false => self.append_sorted(view, at, max_bytes, out)?,
+            };
+            last = end.is_some();
+            if let Some(summary) = end {
+                wire::message(out, HEADER, &header);
+                summary.append(out);
+            }
             Ok(())
         })?;
-        Ok(Chunk { frame, last })
+        self.resize(out.len() - before, member.limits.max_request_bytes);
+        Ok(Chunk { frame: frame.finish(), last })
     }
 
     /// Appends the next keys and advances the cursor.

@@ -66,35 +66,35 @@ impl Router {
 
     fn stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status> {
         let member = &self.member;
-        let admission = StreamAdmission::new(member, &call);
+        let admission = || StreamAdmission::new(member, &call);
         let span = call.metadata.span().cloned();
         match call.method {
             Method::Watch => {
                 let handler = member.hub.open(waker).traced(span).with_client_address(call.address);
-                Ok(admission.guard(no_validation, watch::access, handler))
+                Ok(admission().guard(no_validation, watch::access, handler))
             }
             Method::LeaseKeepAlive => {
                 let handler = KeepAlive::new(Arc::clone(member), waker, span);
-                Ok(admission.guard(no_validation, |r| Access::Lease(r.id), handler))
+                Ok(admission().guard(no_validation, |r| Access::Lease(r.id), handler))
             }
             Method::RangeStream => {
                 let handler = RangeStream::new(Arc::clone(member), &call, waker, span);
-                Ok(admission.guard(|r| Ok(check_range_stream(r)?), |r| Access::Range(r), handler))
+                Ok(admission().guard(|r| Ok(check_range_stream(r)?), |r| Access::Range(r), handler))
             }
-            Method::Lock => self.steps(admission, &call, waker, concurrency::lock),
-            Method::Unlock => self.steps(admission, &call, waker, concurrency::unlock),
-            Method::Campaign => self.steps(admission, &call, waker, concurrency::campaign),
-            Method::Proclaim => self.steps(admission, &call, waker, concurrency::proclaim),
-            Method::Leader => self.steps(admission, &call, waker, concurrency::leader),
-            Method::Observe => self.steps(admission, &call, waker, concurrency::observe),
-            Method::Resign => self.steps(admission, &call, waker, concurrency::resign),
+            Method::Lock => Ok(self.steps(&call, waker, concurrency::lock)),
+            Method::Unlock => Ok(self.steps(&call, waker, concurrency::unlock)),
+            Method::Campaign => Ok(self.steps(&call, waker, concurrency::campaign)),
+            Method::Proclaim => Ok(self.steps(&call, waker, concurrency::proclaim)),
+            Method::Leader => Ok(self.steps(&call, waker, concurrency::leader)),
+            Method::Observe => Ok(self.steps(&call, waker, concurrency::observe)),
+            Method::Resign => Ok(self.steps(&call, waker, concurrency::resign)),
             Method::Snapshot => {
                 let handler = SnapshotStream::new(Arc::clone(member), waker);
-                Ok(admission.guard(no_validation, |_| listed_access(Method::Snapshot, None), handler))
+                Ok(admission().guard(no_validation, |_| listed_access(Method::Snapshot, None), handler))
             }
             Method::HealthWatch => {
                 let handler = HealthWatch::new(member, waker);
-                Ok(admission.guard(no_validation, |_| listed_access(Method::HealthWatch, None), handler))
+                Ok(admission().guard(no_validation, |_| listed_access(Method::HealthWatch, None), handler))
             }
             method => Err(Status::unknown_method(method.service(), method.name())),
         }
@@ -103,17 +103,12 @@ impl Router {
     /// A lock or election call. Its inner requests are authorized individually.
     fn steps<M: Decode + 'static, F: Future<Output = Result<(), Status>> + 'static>(
         &self,
-        admission: StreamAdmission,
         call: &Call<'_>,
         waker: StreamWaker,
         begin: Begin<M, F>,
-    ) -> Result<Box<dyn Stream>, Status> {
-        Ok(admission.wrap(
-            no_validation,
-            |_| Access::Open,
-            MultiStepCall::new(self, call, waker, begin),
-            None,
-        ))
+    ) -> Box<dyn Stream> {
+        let handler = MultiStepCall::new(self, call, waker, begin);
+        StreamAdmission::new(&self.member, call).wrap(no_validation, |_| Access::Open, handler, None)
     }
 }
 
@@ -152,17 +147,17 @@ fn route(admission: Admission<'_>) -> Outcome {
             admission.admit_unary(no_validation, lease::time_to_live_access, lease::time_to_live)
         }
         Method::LeaseLeases => admission.admit_unary(no_validation, |_| Access::AllLeases, lease::leases),
-        Method::MemberAdd => admission.admit_listed(check_member_add, cluster::member_add),
-        Method::MemberRemove => admission.admit_listed(no_validation, cluster::member_remove),
-        Method::MemberUpdate => admission.admit_listed(no_validation, cluster::member_update),
-        Method::MemberPromote => admission.admit_listed(no_validation, cluster::member_promote),
+        Method::MemberAdd => admission.admit_task(check_member_add, cluster::member_add),
+        Method::MemberRemove => admission.admit_task(no_validation, cluster::member_remove),
+        Method::MemberUpdate => admission.admit_task(no_validation, cluster::member_update),
+        Method::MemberPromote => admission.admit_task(no_validation, cluster::member_promote),
         Method::MemberList => admission.admit_listed(no_validation, cluster::member_list),
         Method::Alarm => admission.admit_unary(no_validation, Access::alarm, maintenance::alarm),
         Method::Status => admission.admit_listed(no_validation, maintenance::status),
         Method::Defragment => admission.admit_listed(no_validation, maintenance::defragment),
         Method::Hash => admission.admit_listed(no_validation, maintenance::hash),
         Method::HashKv => admission.admit_listed(no_validation, maintenance::hash_kv),
-        Method::MoveLeader => admission.admit_listed(no_validation, maintenance::move_leader),
+        Method::MoveLeader => admission.admit_task(no_validation, maintenance::move_leader),
         Method::Downgrade => admission.admit_listed(no_validation, maintenance::downgrade),
         Method::AuthEnable => admission.admit_listed(no_validation, auth::auth_enable),
         Method::AuthDisable => admission.admit_listed(no_validation, auth::auth_disable),
@@ -262,7 +257,7 @@ impl Services for Router {
             return http::for_metrics_listener(&self.member, page, &request);
         }
         if let Err(status) = page.check_state(&self.member) {
-            return http::plain_error(503, &status.message).into();
+            return http::plain_text(503, &status.message).into();
         }
         match page {
             Page::Console if let Some(response) = self.console_response(&request) => response.into(),
@@ -292,9 +287,9 @@ impl Services for Router {
 /// `path` is one of [`server_base::admin_api::calls`].
 fn dispatch_admin(path: &str, admission: Admission<'_>) -> Outcome {
     match path.trim_start_matches("/gravenpb.").split_once('/').unwrap_or_default() {
-        ("Doctor", "Diagnose") => admission.admit_listed(no_validation, doctor::diagnose),
-        ("Doctor", "Examine") => admission.admit_listed(no_validation, doctor::examine),
-        ("Doctor", "Explain") => admission.admit_listed(no_validation, doctor::explain),
+        ("Doctor", "Diagnose") => admission.admit_task(no_validation, doctor::diagnose),
+        ("Doctor", "Examine") => admission.admit_task(no_validation, doctor::examine),
+        ("Doctor", "Explain") => admission.admit_task(no_validation, doctor::explain),
         ("Keys", "Search") => admission.admit_listed(console::check_search, key_queries::search),
         ("Keys", "History") => admission.admit_unary(
             |r: &KeyHistory| console::check_history(&r.request),
@@ -304,20 +299,20 @@ fn dispatch_admin(path: &str, admission: Admission<'_>) -> Outcome {
         ("Keys", "Changes") => admission.admit_listed(console::check_changes, key_queries::changes),
         ("Keys", "Deletions") => admission.admit_listed(console::check_deletions, key_queries::deletions),
         ("Kubernetes", "Decode") => admission.admit_listed(no_validation, key_queries::decode_object),
-        ("Limits", "Set") => admission.admit_listed(no_validation, limit_admin::set),
-        ("Limits", "SetExpiring") => admission.admit_listed(no_validation, limit_admin::set_expiring),
-        ("Limits", "Expiries") => admission.admit_listed(no_validation, limit_admin::expiries),
-        ("Limits", "DryRun") => admission.admit_listed(no_validation, limit_admin::dry_run),
-        ("Limits", "Remove") => admission.admit_listed(no_validation, limit_admin::remove),
+        ("Limits", "Set") => admission.admit_task(no_validation, limit_admin::set),
+        ("Limits", "SetExpiring") => admission.admit_task(no_validation, limit_admin::set_expiring),
+        ("Limits", "Expiries") => admission.admit_task(no_validation, limit_admin::expiries),
+        ("Limits", "DryRun") => admission.admit_task(no_validation, limit_admin::dry_run),
+        ("Limits", "Remove") => admission.admit_task(no_validation, limit_admin::remove),
         ("Limits", "List") => admission.admit_listed(no_validation, limit_admin::list),
         ("Usage", "Space") => admission.admit_listed(usage::check_space, usage_space),
         ("Usage", "Traffic") => admission.admit_listed(usage::check_traffic, usage_traffic),
         ("Usage", "Clients") => admission.admit_listed(usage::check_clients, usage_clients),
         ("Usage", "SlowRequests") => admission.admit_listed(no_validation, usage_slow_requests),
         ("Usage", "RevisionTimes") => admission.admit_listed(usage::check_times, usage_revision_times),
-        ("Recorder", "Read") => admission.admit_listed(usage::check_record, diagnostic_record::read),
+        ("Recorder", "Read") => admission.admit_task(usage::check_record, diagnostic_record::read),
         ("Witness", "Add") => admission.admit_listed(no_validation, witness_admin::add),
-        ("Witness", "Status") => admission.admit_listed(no_validation, witness_admin::status),
+        ("Witness", "Status") => admission.admit_task(no_validation, witness_admin::status),
         ("Witness", "Failover") => admission.admit_listed(no_validation, witness_admin::failover),
         ("Witness", "Remove") => admission.admit_listed(no_validation, witness_admin::remove),
         ("Replica", "Status") => admission.admit_listed(no_validation, replica_status),

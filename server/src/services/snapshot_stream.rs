@@ -125,8 +125,6 @@ impl Handler<SnapshotRequest> for SnapshotStream {
         self.wake(out);
     }
 
-    fn half_closed(&mut self, _: &mut StreamOut<'_>) {}
-
     fn wake(&mut self, out: &mut StreamOut<'_>) {
         let Some(sending) = &mut self.sending else { return };
         if let Some(end) = sending.advance(out) {

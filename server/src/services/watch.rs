@@ -51,10 +51,6 @@ impl Handler<WatchRequest> for WatchStream {
         self.reject(why.to_string(), out);
     }
 
-    fn half_closed(&mut self, _out: &mut StreamOut<'_>) {
-        // etcd keeps sending after the client half-closes.
-    }
-
     fn wake(&mut self, out: &mut StreamOut<'_>) {
         self.advance(out);
     }

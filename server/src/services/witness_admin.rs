@@ -1,21 +1,19 @@
-//! The Witness service, and its endpoints for peers.
+//! The Witness service.
 
 use std::sync::Arc;
 
 use net::front::grpc::{self, Call, Outcome, Status, Timeout};
-use net::front::http::HttpResponse;
 use server_base::admin_api::gravenpb::{
     AddWitnessRequest, RemoveWitnessRequest, WitnessFailoverRequest, WitnessFailoverResponse,
     WitnessStatusRequest, WitnessStatusResponse,
 };
 use state::auth::Access;
-use state::cluster::Witness;
 use tokio::sync::oneshot;
 
-use super::admission::Admitted;
+use super::admission::{Admitted, TaskCall};
 use crate::Member;
 use crate::limits::MAINTENANCE_TIMEOUT;
-use crate::member::{CHECK_FAILED, StartPhase};
+use crate::member::StartPhase;
 
 pub(super) fn add(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<AddWitnessRequest>) -> Outcome {
     let owned = Arc::clone(member);
@@ -36,21 +34,14 @@ pub(super) fn remove(member: &Arc<Member>, call: Call<'_>, _: Admitted<RemoveWit
     member.respond_from_task(call.id, |_| result)
 }
 
-pub(super) fn status(
-    member: &Arc<Member>,
-    call: Call<'_>,
-    admitted: Admitted<WitnessStatusRequest>,
-) -> Outcome {
-    member.respond_from_task(call.id, async move |member| {
-        let awaits_auth = member.health.availability.start_phase() == StartPhase::WaitsToEnableAuth;
-        let mut response = member.witness_status(admitted.request.local).await;
-        if awaits_auth
-            || member.authorizer().recheck(&admitted.caller, Access::Admin, member.reader()).is_err()
-        {
-            hide_store(&mut response);
-        }
-        Ok(response)
-    })
+pub(super) async fn status(call: TaskCall<WitnessStatusRequest>) -> Result<WitnessStatusResponse, Status> {
+    let TaskCall { member, request, caller, .. } = call;
+    let awaits_auth = member.health.availability.start_phase() == StartPhase::WaitsToEnableAuth;
+    let mut response = member.witness_status(request.local).await;
+    if awaits_auth || member.authorizer().recheck(&caller, Access::Admin, member.reader()).is_err() {
+        hide_store(&mut response);
+    }
+    Ok(response)
 }
 
 pub(super) fn failover(member: &Arc<Member>, call: Call<'_>, _: Admitted<WitnessFailoverRequest>) -> Outcome {
@@ -79,20 +70,4 @@ fn run_to_end<T: Send + 'static, F: Future<Output = Result<T, Status>> + Send + 
     let (sender, result) = oneshot::channel();
     member.tasks.spawn(async move { _ = sender.send(task.await) });
     async move { result.await.unwrap_or(Err(grpc::STOPPED)) }
-}
-
-/// `None` if the request is malformed.
-pub(super) async fn check_store_for_peer(member: &Member, body: &[u8]) -> Option<HttpResponse> {
-    let witness = Witness::decode(body)?;
-    Some(response_to_check(member.check_witness_store(&witness).await))
-}
-
-/// `None` if the request is malformed.
-pub(super) async fn check_carry_on_for_peer(member: &Member, body: &[u8]) -> Option<HttpResponse> {
-    let leaving = str::from_utf8(body).ok()?.parse().ok()?;
-    Some(response_to_check(member.check_carries_on(leaving).await))
-}
-
-fn response_to_check(result: Result<(), String>) -> HttpResponse {
-    result.map_or_else(|reason| HttpResponse::text(CHECK_FAILED, reason), |()| HttpResponse::text(200, ""))
 }

@@ -348,8 +348,7 @@ async fn compaction_hashes(
 async fn raise_corrupt(member: &Member, member_id: u64) {
     let request =
         AlarmRequest { action: AlarmAction::Activate as i32, member_id, alarm: AlarmType::Corrupt as i32 };
-    if let Err(status) = member.with_timeout(member.propose_and_wait(Operation::Alarm, &request, None)).await
-    {
+    if let Err(status) = member.commit(Operation::Alarm, &request).await {
         tracing::warn!(error = %status.message, "failed to raise the alarm CORRUPT");
     }
 }

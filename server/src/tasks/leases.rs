@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
 use peers::{Request, Response};
 use prost::Message;
-use state::kv::{Operation, Proposal};
+use state::kv::Operation;
 use state::lease::{CheckpointMode, ExpiredLease, RevocationPacer, checkpoint_interval};
 use tokio::sync::watch;
 
 use super::pending_skip::is_skip_pending;
 use super::versions::PeerKinds;
 use crate::Member;
-use crate::apply::{InternalProposal, Ticket, rejection};
+use crate::apply::{InternalProposal, Ticket};
 use crate::member::IDLE_INTERVAL;
 
 // The leader periodically writes the remaining TTLs of leases to the log, so that its successor continues from them.
@@ -92,8 +92,7 @@ async fn clear_checkpoints_under_etcd(member: &Member, peer_kinds: &PeerKinds) {
     for ids in member.handles.lessor.with_checkpoints().chunks(batch_size(member)) {
         let checkpoints = ids.iter().map(|&id| LeaseCheckpoint { id, remaining_ttl: 0 }).collect();
         let request = LeaseCheckpointRequest { checkpoints };
-        let cleared = member.propose_and_wait(Operation::LeaseCheckpoint, &request, None);
-        if let Err(status) = member.with_timeout(cleared).await {
+        if let Err(status) = member.commit(Operation::LeaseCheckpoint, &request).await {
             return tracing::debug!(error = %status.message, "failed to clear lease checkpoints");
         }
     }
@@ -248,17 +247,12 @@ fn revoke_expired(member: &Member, pacer: &mut RevocationPacer) -> bool {
 }
 
 /// Proposes an ordinary revocation, but only in the term that detected the expiry: the next leader extends every lease.
-fn revoke(member: &Member, expired: ExpiredLease) {
-    let operation = Operation::LeaseRevoke;
-    let request = LeaseRevokeRequest { id: expired.id }.encode_to_vec();
-    let caller = member.authorizer().internal_caller();
-    let proposal = Proposal::wrap(caller.header(member.writes.ids.next()), operation, &request);
+fn revoke(member: &Member, ExpiredLease { id, term, .. }: ExpiredLease) {
     // No client waits for this proposal. With this ticket, the state machine reports the result to the lessor.
-    let waiter = member.waiter(Ticket::Internal(InternalProposal::ExpireLease), operation);
-    let space_effect = operation.space_effect();
-    if let Err(rejected) =
-        member.writes.proposer.propose_in_term(proposal, waiter, space_effect, expired.term)
+    let ticket = Ticket::Internal(InternalProposal::ExpireLease);
+    if let Err(status) =
+        member.propose_own(ticket, Operation::LeaseRevoke, &LeaseRevokeRequest { id }, Some(term))
     {
-        member.handles.lessor.revocation_ended(Err(rejection(rejected.why).message.into()));
+        member.handles.lessor.revocation_ended(Err(status.message.into()));
     }
 }

@@ -26,32 +26,32 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::CompactionRequest;
 use api::graven::MemberRecord;
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
-use base::threads::{Kind, Pool};
-pub(crate) use corruption_check::{
-    CHECKSUM_PATH, RevisionBody, check_initial_hashes, local_checksum, local_hash,
-};
+use base::threads::{Kind, Pool, lock};
 use corruption_check::{monitor_compaction_hashes, monitor_hashes, monitor_replica_hash};
 use leases::{LeaseExpiry, checkpoint_leases};
-pub(crate) use leases::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
-pub(crate) use library_deadlines::has_clock_of_library;
-pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
 use net::front::grpc;
 use prost::Message;
 use rustix::process::{Resource, getrlimit};
 use state::compaction::Compactor;
-use state::kv::{Operation, Proposal};
+use state::kv::Operation;
 use state::lease::Lessor;
 use state::lost_revisions::LostRevisions;
 use tokio::sync::oneshot;
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
-pub(crate) use versions::{check_version, set_downgrade};
 use witness_requests::serve_witness;
 
 use crate::Member;
-use crate::apply::{InternalProposal, Ticket, rejection};
+use crate::apply::{InternalProposal, Ticket};
 use crate::config::AutoCompaction;
 use crate::logging::events;
 use crate::member::IDLE_INTERVAL;
+pub(crate) use corruption_check::{
+    CHECKSUM_PATH, RevisionBody, check_initial_hashes, local_checksum, local_hash,
+};
+pub(crate) use leases::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
+pub(crate) use library_deadlines::has_clock_of_library;
+pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
+pub(crate) use versions::{check_version, set_downgrade};
 
 /// The running background tasks. Dropping this stops them.
 pub(crate) struct BackgroundTasks {
@@ -262,7 +262,8 @@ impl AutoCompactor {
     fn step(&mut self, member: &Member, now: Instant) -> Duration {
         let Some(compactor) = &mut self.0 else { return IDLE };
         let revision = || member.reader().view().revision();
-        if let Some(outcome) = member.handles.compactions.take() {
+        let result = lock(&member.handles.compaction_result).take();
+        if let Some(outcome) = result {
             compactor.ended(now, revision(), for_compactor(outcome));
         }
         if compactor.time_to_next_check(now) == Some(Duration::ZERO)
@@ -285,13 +286,10 @@ fn for_compactor(outcome: Result<(), grpc::Status>) -> Result<(), String> {
 }
 
 fn propose(member: &Member, revision: i64) {
-    let operation = Operation::Compaction;
-    let request = CompactionRequest { revision, physical: false }.encode_to_vec();
-    let caller = member.authorizer().internal_caller();
-    let proposal = Proposal::wrap(caller.header(member.writes.ids.next()), operation, &request);
-    let ticket = member.waiter(Ticket::Internal(InternalProposal::Compact), operation);
-    if let Err(rejected) = member.writes.proposer.propose(proposal, ticket, operation.space_effect()) {
-        member.handles.compactions.set(Err(rejection(rejected.why)));
+    let (ticket, request) =
+        (Ticket::Internal(InternalProposal::Compact), CompactionRequest { revision, physical: false });
+    if let Err(status) = member.propose_own(ticket, Operation::Compaction, &request, None) {
+        *lock(&member.handles.compaction_result) = Some(Err(status));
     }
 }
 
@@ -316,9 +314,7 @@ async fn publish(member: &Member, attributes: Attributes) {
                 member_id: member.member_id(),
                 member_attributes: Some(attributes.clone()),
             };
-            member
-                .with_timeout(member.propose_and_wait(Operation::ClusterMemberAttrSet, &request, None))
-                .await
+            member.commit(Operation::ClusterMemberAttrSet, &request).await
         };
         match attempt.await {
             Ok(()) => return,

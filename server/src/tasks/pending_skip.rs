@@ -19,5 +19,5 @@ pub(super) async fn skip_if_pending(member: &Member) -> Result<(), Status> {
     let (last, now) = (member.reader().view().revision(), member.environment.unix_time());
     let next = recovery::unused_revision(last, now).unwrap_or(0);
     let request = recovery::skip_request(next);
-    member.with_timeout(member.propose_and_wait(LibraryRecord::OPERATION, &request, None)).await
+    member.commit(LibraryRecord::OPERATION, &request).await
 }

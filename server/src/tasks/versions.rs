@@ -16,6 +16,7 @@ use super::corruption_check::StartupCheckError;
 use super::next_leader_tick;
 use crate::Member;
 use crate::logging::events;
+use crate::version::version_in;
 
 /// The polling interval, as in etcd.
 const INTERVAL: Duration = Duration::from_secs(4);
@@ -72,8 +73,7 @@ async fn learn_version(member: &Member) -> Option<()> {
     let is_missing = || member.members().get().version().is_none().then_some(());
     is_missing()?;
     let response = member.request_peer(member.status.leader(), Request::get("/version"), INTERVAL).await?;
-    let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
-    let ver = Version::parse(body["etcdcluster"].as_str()?)?.with_patch();
+    let ver = Version::parse(&version_in(&response, "etcdcluster")?)?.with_patch();
     member.with_timeout(member.catch_up()).await.ok()?;
     is_missing()?;
     member.propose_and_wait(Operation::ClusterVersionSet, &ClusterVersionSetRequest { ver }, None).await.ok()
@@ -114,7 +114,7 @@ pub(super) async fn monitor_downgrade(member: &Member, peer_kinds: &PeerKinds) {
 pub(crate) async fn set_downgrade(member: &Member, target: Option<Version>) -> Result<(), Status> {
     let ver = target.map(Version::with_patch).unwrap_or_default();
     let request = DowngradeInfoSetRequest { enabled: target.is_some(), ver };
-    member.with_timeout(member.propose_and_wait(Operation::DowngradeInfoSet, &request, None)).await
+    member.commit(Operation::DowngradeInfoSet, &request).await
 }
 
 /// The versions of all members; `None` for one that does not respond. A silent learner that has run before counts with
@@ -147,8 +147,7 @@ async fn reported_versions(member: &Member, peer_kinds: &PeerKinds) -> Vec<Optio
             events::cluster::version_unknown(record);
         }
         let response = response?;
-        let body: serde_json::Value = serde_json::from_slice(&response.body).ok()?;
-        let reported = body["etcdserver"].as_str()?;
+        let reported = &version_in(&response, "etcdserver")?;
         let version = Version::parse(reported)?;
         if warns && Some(version) > Version::parse(&options.version) {
             events::cluster::higher_version_found(&options.version, id, reported);

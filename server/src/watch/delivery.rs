@@ -10,7 +10,7 @@ use engine::View;
 use net::front::grpc::{Frame, LARGE_RESPONSE_BYTES, StreamOut};
 
 use super::catch_up::{COPIES, SLICE_BYTES};
-use super::events::LoopBatch;
+use super::events::{LoopBatch, append_change};
 use super::hub::Hub;
 use super::large_revision::MAX_STEP_BYTES;
 use super::response::{self, NO_WATCHER};
@@ -54,10 +54,13 @@ pub(super) fn deliver(
         let header = (hub.header)(revision);
         sent += small.map_or(events.len(), |_| 1);
         if let Some(change) = small {
-            let frame = response::with_change(&header, watch_id, change, out.buffer());
+            // The usual response. A small event is cheaper to encode for each watcher than to share.
+            let mut frame = response::begin(&header, watch_id, out.buffer());
+            append_change(change, None, frame.buffer());
+            let frame = frame.finish();
             out.send(frame);
         } else if events.len() == 1 {
-            let frame = response::with_event(&header, watch_id, events.swap_remove(0), out.buffer());
+            let frame = response::begin(&header, watch_id, out.buffer()).finish_with(events.swap_remove(0));
             out.send(frame);
         } else {
             let limit = watcher.fragment.then_some(hub.options.fragment_bytes);

@@ -365,7 +365,7 @@ fn send(
     let header = (hub.header)(from.main);
     let frame = if has_pieces {
         if !has_sent_part {
-            let head = response::before_pieces(&header, watch_id, bytes, out.buffer());
+            let head = response::begin(&header, watch_id, out.buffer()).finish_before_pieces(bytes);
             out.send(head);
             stream.is_delayed = true;
         }

@@ -2,11 +2,9 @@
 
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use bytes::{BufMut, Bytes, BytesMut};
-use engine::Change;
 use net::front::grpc::{Frame, FrameBuilder, StreamOut};
 use prost::Message;
 
-use super::events::append_change;
 use crate::wire::{self, append_header};
 
 /// Watch id of a response that belongs to no watcher.
@@ -28,16 +26,6 @@ pub(super) fn send_events(
     frames.into_iter().for_each(|frame| out.send(frame));
 }
 
-/// A response with one encoded event, which it shares.
-pub(super) fn with_event(
-    header: &ResponseHeader,
-    watch_id: i64,
-    event: Bytes,
-    buffer: &mut BytesMut,
-) -> Frame {
-    begin(header, watch_id, buffer).finish_with(event)
-}
-
 /// A response with encoded events, which it shares. `has_more` makes it a fragment that is not the last.
 pub(super) fn fragment(
     header: &ResponseHeader,
@@ -50,30 +38,13 @@ pub(super) fn fragment(
     encode_fragment(&head, has_more, &[events], buffer)
 }
 
-/// The beginning of a response whose events, of `event_bytes` together, follow in pieces.
-pub(super) fn before_pieces(
-    header: &ResponseHeader,
-    watch_id: i64,
-    event_bytes: usize,
-    buffer: &mut BytesMut,
-) -> Frame {
-    begin(header, watch_id, buffer).finish_before_pieces(event_bytes)
-}
-
-/// The usual response. A small event is cheaper to encode for each watcher than to share.
-pub(super) fn with_change(
-    header: &ResponseHeader,
-    watch_id: i64,
-    change: &Change,
-    buffer: &mut BytesMut,
-) -> Frame {
-    let mut frame = begin(header, watch_id, buffer);
-    append_change(change, None, frame.buffer());
-    frame.finish()
-}
-
+/// Begins a response, to which the caller adds its events.
 #[inline]
-fn begin<'b>(header: &ResponseHeader, watch_id: i64, buffer: &'b mut BytesMut) -> FrameBuilder<'b> {
+pub(super) fn begin<'b>(
+    header: &ResponseHeader,
+    watch_id: i64,
+    buffer: &'b mut BytesMut,
+) -> FrameBuilder<'b> {
     let mut frame = Frame::build(buffer);
     append_header(header, frame.buffer());
     wire::int64(frame.buffer(), WATCH_ID_FIELD, watch_id);
@@ -192,7 +163,7 @@ mod tests {
             let (parsed, encoded) = event(10);
             let expected =
                 WatchResponse { header: Some(header), watch_id, events: vec![parsed], ..Default::default() };
-            let frame = with_event(&header, watch_id, encoded, &mut BytesMut::new());
+            let frame = begin(&header, watch_id, &mut BytesMut::new()).finish_with(encoded);
             assert_eq!(frame.message(), expected.encode_to_vec());
         }
     }

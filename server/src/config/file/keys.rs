@@ -114,7 +114,7 @@ pub(super) fn look_up(section: &str, name: &str) -> Key {
     let flag = match SECTIONS.iter().find(|(known, _)| *known == section) {
         Some((_, keys)) => {
             let key = keys.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
-            key.and_then(|(_, flag)| FLAGS.iter().find(|known| known.name == *flag))
+            key.and_then(|(_, flag)| Flag::named(flag))
         }
         None => FLAGS.iter().find(|flag| flag.name.eq_ignore_ascii_case(name) && is_top_level(flag.name)),
     };

@@ -16,21 +16,22 @@ use std::time::{Duration, Instant};
 
 use base::threads::lock;
 use features::backup::{Upload, Uploader};
-pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
-pub(crate) use membership::PROMOTION_ERRORS;
 use net::front::grpc::{self, Code, Status};
 use peer_requests::ForwardLimiter;
 use replica::{CommitTimes, Replica};
-pub(crate) use replica::{RENEWALS_PATH, REPLICA_STATUS_PATH};
 use tokio::time::{sleep, timeout};
+
+use crate::Member;
+use crate::logging::events;
+use crate::member::task_queue::RETRY_INTERVAL;
+pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
+pub(crate) use membership::PROMOTION_ERRORS;
+pub(crate) use replica::{RENEWALS_PATH, REPLICA_STATUS_PATH};
 pub(crate) use witness_changes::{CHECK_FAILED, WITNESS_CARRY_ON_PATH, WITNESS_STORE_PATH};
 pub(crate) use witness_status::{WITNESS_FAILOVER_PATH, WITNESS_VIEW_PATH};
 
-use crate::logging::events;
-use crate::member::task_queue::RETRY_INTERVAL;
-use crate::{Member, descriptors};
-
 /// What a member keeps for each of its roles.
+#[derive(Default)]
 pub(super) struct ClusterState {
     /// As a follower.
     forwarding: ForwardLimiter,
@@ -38,23 +39,10 @@ pub(super) struct ClusterState {
     replica: Replica,
     /// As the leader.
     commit_times: CommitTimes,
-    /// As the leader.
-    stall_transfers: StallTransfers,
+    /// As the leader: when a disk stall last caused a transfer.
+    stall_transfer: Mutex<Option<Instant>>,
     /// As the leader. Empty without `--backup-url`.
     uploader: OnceLock<Uploader>,
-}
-
-impl ClusterState {
-    pub(super) fn new() -> ClusterState {
-        ClusterState {
-            // No member forwards to a follower, so a follower has these descriptors to spare.
-            forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),
-            replica: Replica::default(),
-            commit_times: CommitTimes::default(),
-            stall_transfers: StallTransfers::default(),
-            uploader: OnceLock::new(),
-        }
-    }
 }
 
 /// Keeps leadership from circulating when all disks are slow.
@@ -65,22 +53,6 @@ const LEADER_LOSS_ELECTIONS: u32 = 3;
 
 const TRANSFER_TOO_LONG: Status =
     Status::fixed(Code::Unknown, "etcdserver: request timed out, leader transfer took too long");
-
-/// When a disk stall last caused a leader transfer.
-#[derive(Default)]
-struct StallTransfers(Mutex<Option<Instant>>);
-
-impl StallTransfers {
-    /// Records a transfer, unless the last one is too recent.
-    fn try_begin(&self, now: Instant) -> bool {
-        let mut last = lock(&self.0);
-        if last.is_some_and(|last| now.saturating_duration_since(last) < STALL_TRANSFER_INTERVAL) {
-            return false;
-        }
-        *last = Some(now);
-        true
-    }
-}
 
 impl Member {
     /// Transfers leadership to a voter, and waits until it is leader.
@@ -128,9 +100,12 @@ impl Member {
     /// Reports a slow log write. A leader then transfers leadership, at most once a minute. Does not block.
     pub(crate) fn disk_stalled(&self) {
         let Some(to) = self.status.successor() else { return };
-        if !self.cluster.stall_transfers.try_begin(self.now()) {
+        let mut last = lock(&self.cluster.stall_transfer);
+        if last.is_some_and(|last| self.elapsed(last) < STALL_TRANSFER_INTERVAL) {
             return;
         }
+        *last = Some(self.now());
+        drop(last);
         tracing::warn!(
             "transferee-member-id" = format!("{to:x}"),
             "handing over leadership: the disk stalls"

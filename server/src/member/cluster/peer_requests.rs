@@ -26,13 +26,23 @@ const MAX_FAST: usize = 32;
 /// After this time a request counts as slow.
 const SLOW: Duration = Duration::from_millis(20);
 
+/// Each peer with its response, in the order of arrival.
+type Responses = Vec<(u64, Option<Response>)>;
+
 pub(super) struct ForwardLimiter {
     fast: Semaphore,
     slow: Semaphore,
 }
 
+impl Default for ForwardLimiter {
+    /// No member forwards to a follower, so a follower has these descriptors to spare.
+    fn default() -> ForwardLimiter {
+        ForwardLimiter::new(crate::descriptors::for_peers() / 2)
+    }
+}
+
 impl ForwardLimiter {
-    pub(super) fn new(max_slow: usize) -> ForwardLimiter {
+    fn new(max_slow: usize) -> ForwardLimiter {
         ForwardLimiter { fast: Semaphore::new(MAX_FAST), slow: Semaphore::new(max_slow) }
     }
 
@@ -81,20 +91,12 @@ impl Member {
     }
 
     /// Sends a request to all other members concurrently.
-    pub(crate) async fn request_all_peers(
-        &self,
-        request: &Request,
-        limit: Duration,
-    ) -> Vec<(u64, Option<Response>)> {
+    pub(crate) async fn request_all_peers(&self, request: &Request, limit: Duration) -> Responses {
         self.request_peers(request, limit, |_| true).await
     }
 
     /// The same without the learners.
-    pub(crate) async fn request_voters(
-        &self,
-        request: &Request,
-        limit: Duration,
-    ) -> Vec<(u64, Option<Response>)> {
+    pub(crate) async fn request_voters(&self, request: &Request, limit: Duration) -> Responses {
         fault!(ReplicaFault::ComparesLearners, return self.request_all_peers(request, limit).await);
         self.request_peers(request, limit, |peer| !peer.is_learner).await
     }
@@ -104,7 +106,7 @@ impl Member {
         request: &Request,
         limit: Duration,
         is_wanted: fn(&MemberRecord) -> bool,
-    ) -> Vec<(u64, Option<Response>)> {
+    ) -> Responses {
         let membership = self.members().get();
         let send = |id| (id, self.request_peer(id, request.clone(), limit));
         let mut pending: Vec<_> = membership

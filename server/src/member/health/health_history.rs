@@ -43,7 +43,7 @@ pub(crate) struct HealthSettings {
     pub(crate) backup_max_lag: Duration,
 }
 
-pub(super) struct HealthHistory {
+pub(crate) struct HealthHistory {
     settings: OnceLock<HealthSettings>,
     readings: Mutex<Readings>,
     /// The sum of all pauses.
@@ -67,22 +67,8 @@ impl Default for HealthHistory {
 }
 
 impl HealthHistory {
-    pub(super) fn settings(&self) -> HealthSettings {
+    pub(crate) fn settings(&self) -> HealthSettings {
         self.settings.get().cloned().unwrap_or_default()
-    }
-
-    fn add_reading(
-        &self,
-        now: Instant,
-        counters: Counters,
-        failures: FailureCounts,
-        throttled: ThrottledTimes,
-        term: u64,
-    ) {
-        let mut readings = lock(&self.readings);
-        readings.record(now, counters, term);
-        readings.failures.push_back((now, failures));
-        readings.throttled.push_back((now, throttled));
     }
 
     /// As of the last reading.
@@ -91,7 +77,7 @@ impl HealthHistory {
     }
 
     /// The free and total bytes of the member's fullest file system.
-    pub(super) async fn disk_space(&self) -> Option<(u64, u64)> {
+    pub(crate) async fn disk_space(&self) -> Option<(u64, u64)> {
         let directories = self.settings().directories;
         let query = async {
             let permit = Arc::clone(&self.disk_query).acquire_owned().await.ok()?;
@@ -188,7 +174,7 @@ impl Member {
             has_auto_compaction: config.auto_compaction != AutoCompaction::Off,
             backup_max_lag: config.backup.as_ref().map_or(Duration::ZERO, |backup| backup.options.max_lag),
         });
-        let meter = ThrottleMeter::new(Path::new("/"), &self.health.settings().directories);
+        let meter = ThrottleMeter::new(Path::new("/"), &self.health.history.settings().directories);
         let member = Arc::downgrade(self);
         self.metrics().on_render(move |text| {
             if let Some(member) = member.upgrade() {
@@ -205,7 +191,13 @@ impl Member {
             let counters = self.health_counters();
             let now = self.now();
             let (failures, throttled) = (self.failure_counts(), meter.read(now));
-            self.health.history.add_reading(now, counters, failures, throttled, self.status.term());
+            let term = self.status.term();
+            {
+                let mut readings = lock(&self.health.history.readings);
+                readings.record(now, counters, term);
+                readings.failures.push_back((now, failures));
+                readings.throttled.push_back((now, throttled));
+            }
 
             let is_idle = self.handles.activity.is_idle();
             self.advance_record(is_idle);
@@ -258,7 +250,7 @@ impl Member {
                 .front()
                 .map(|(_, oldest)| failures.since(oldest))
                 .unwrap_or_default(),
-            ..self.health.settings().details
+            ..self.health.history.settings().details
         }
     }
 

@@ -13,12 +13,12 @@ mod throttling;
 use std::sync::{Arc, OnceLock};
 
 use availability::{Availability, WriteStalls};
-pub(crate) use availability::{LEARNER_NOT_READY, LogDisk, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
-use health_history::{HealthHistory, HealthSettings};
+use health_history::HealthHistory;
 use net::front::tls::{Endpoint, Tls};
 use recording::Recording;
 
 use crate::call_queue::CachedRead;
+pub(crate) use availability::{LEARNER_NOT_READY, LogDisk, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
 
 /// Whether the member can serve, and what it has observed about itself.
 pub(crate) struct HealthState {
@@ -26,7 +26,7 @@ pub(crate) struct HealthState {
     pub(crate) log_disk: LogDisk,
     pub(crate) probe_read: CachedRead,
     write_stalls: WriteStalls,
-    history: HealthHistory,
+    pub(crate) history: HealthHistory,
     recording: OnceLock<Recording>,
     tls_listeners: OnceLock<Vec<(Endpoint, Arc<Tls>)>>,
 }
@@ -42,15 +42,6 @@ impl HealthState {
             recording: OnceLock::new(),
             tls_listeners: OnceLock::new(),
         }
-    }
-
-    pub(crate) fn settings(&self) -> HealthSettings {
-        self.history.settings()
-    }
-
-    /// The free and total bytes of the member's fullest file system.
-    pub(crate) async fn disk_space(&self) -> Option<(u64, u64)> {
-        self.history.disk_space().await
     }
 
     /// `None` if the member keeps no diagnostic record.

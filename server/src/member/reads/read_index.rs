@@ -103,7 +103,7 @@ impl Member {
             request_log::warn_slow_read(kind, request, response, took, apply, self.metrics().slow_apply);
         }
         if queue + apply > self.metrics().slow_request {
-            let phases = Phases { queue, sync: Duration::ZERO, apply, send: Duration::ZERO };
+            let phases = Phases { queue, apply, ..Phases::default() };
             let client = self.completions().client_address(id, received_at);
             let stats = RequestStats::of(request, response.ok());
             stats.warn(kind, Some(id), client, phases, self.metrics(), 1);

@@ -29,7 +29,7 @@ use super::Class;
 use crate::apply::{InternalProposal, Ticket, Waiter, rejection};
 use crate::auth::Caller;
 use crate::kv::{Failure, Layout, LongResponse, WriteReads, effective_revision};
-use crate::member::{NOT_PROPOSED, Start};
+use crate::member::{NOT_PROPOSED, SavedCall, Start};
 use crate::{Member, metrics};
 
 impl Member {
@@ -182,16 +182,43 @@ impl Member {
         term: Option<u64>,
     ) -> Result<(), Status> {
         let request = request.encode_to_vec();
-        let caller = self.authorizer().internal_caller();
-        let space_effect = operation.space_effect();
-        let propose = |id, waiter| {
-            let proposal = Proposal::wrap(caller.header(id), operation, &request);
-            match term {
-                Some(term) => self.writes.proposer.propose_in_term(proposal, waiter, space_effect, term),
-                None => self.writes.proposer.propose(proposal, waiter, space_effect),
-            }
-        };
+        let propose = |id, waiter| self.queue_own(id, waiter, operation, &request, term);
         self.wait_for_proposal(operation.kind(), propose).await
+    }
+
+    /// Like [`Member::propose_and_wait`] in any term, for at most the request timeout.
+    pub(crate) async fn commit(&self, operation: Operation, request: &impl Message) -> Result<(), Status> {
+        self.with_timeout(self.propose_and_wait(operation, request, None)).await
+    }
+
+    /// Like [`Member::propose_and_wait`], but does not wait. `ticket` tells the state machine where to report the result.
+    pub(crate) fn propose_own(
+        &self,
+        ticket: Ticket,
+        operation: Operation,
+        request: &impl Message,
+        term: Option<u64>,
+    ) -> Result<(), Status> {
+        let (id, waiter) = (self.writes.ids.next(), self.waiter(ticket, operation));
+        self.queue_own(id, waiter, operation, &request.encode_to_vec(), term)
+            .map_err(|rejected| rejection(rejected.why))
+    }
+
+    fn queue_own(
+        &self,
+        id: u64,
+        waiter: Waiter,
+        operation: Operation,
+        request: &[u8],
+        term: Option<u64>,
+    ) -> Result<(), Rejected<Waiter>> {
+        let caller = self.authorizer().internal_caller();
+        let (proposal, effect) =
+            (Proposal::wrap(caller.header(id), operation, request), operation.space_effect());
+        match term {
+            Some(term) => self.writes.proposer.propose_in_term(proposal, waiter, effect, term),
+            None => self.writes.proposer.propose(proposal, waiter, effect),
+        }
     }
 
     pub(crate) async fn wait_for_proposal(
@@ -277,21 +304,10 @@ impl Member {
         }
 
         // The write is proposed later, so it needs its own copy of the call.
-        let Call { method, id, now, address, .. } = call;
-        let metadata = call.metadata.clone();
-        let encoded = encoded.to_vec();
+        let (id, call, encoded) = (call.id, SavedCall::of(&call), encoded.to_vec());
         let propose = move |member: &Member| {
-            let call = Call {
-                method,
-                id,
-                metadata: &metadata,
-                common_name: None,
-                address,
-                now,
-                alone: false,
-                laps: &CallTimer::default(),
-                buffer: &mut BytesMut::new(),
-            };
+            let (laps, mut buffer) = (CallTimer::default(), BytesMut::new());
+            let call = call.resume(&laps, &mut buffer);
             member.propose_with_space_effect(&call, &caller, operation, &encoded, space_effect)
         };
         self.spawn_long_read(id, Start::InOrder, move |member| async move {

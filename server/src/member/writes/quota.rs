@@ -193,7 +193,7 @@ impl Member {
             return Ok(None);
         }
         let request = CompactionRequest { revision, physical: false };
-        match self.with_timeout(self.propose_and_wait(Operation::Compaction, &request, None)).await {
+        match self.commit(Operation::Compaction, &request).await {
             Ok(()) => {
                 self.metrics().quota_compactions_total.inc();
                 tracing::warn!(

@@ -149,7 +149,7 @@ impl Admitter {
             return earlier.map(|earlier| earlier.peer_urls.clone()).ok_or_else(|| rejected(403, unknown));
         };
         match self.join.wanted_count().await {
-            Ok(count) if position < count => Ok(self.join.listed[position].peer_urls.clone()),
+            Ok(count) if position < count => Ok(self.join.listed.0[position].peer_urls.clone()),
             Ok(count) => Err(rejected(403, &format!("the StatefulSet has only {count} replicas"))),
             Err(error) => Err(rejected(503, &error_chain(error.as_ref()))),
         }

@@ -56,20 +56,20 @@ mod waiting;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-pub(super) use admission::Admission;
-#[cfg(test)]
-pub(crate) use admission::AdmissionStep;
 use anyhow::{Context as _, Result, anyhow};
 use founding_record::{FoundingRecord, Kubernetes};
-pub(crate) use local_state::LocalState;
-pub(super) use local_state::warn_of_data_set_aside;
 use replication::Identity;
 use state::data_dir::DataDir;
 use tracing::{error, info, warn};
 
 use crate::Member;
-use crate::config::{AutoJoinSettings, Config, FoundingRecordLocation, InitialMember};
+use crate::config::{AutoJoinSettings, Config, FoundingRecordLocation, InitialCluster};
 use crate::logging::error_chain;
+pub(super) use admission::Admission;
+#[cfg(test)]
+pub(crate) use admission::AdmissionStep;
+pub(crate) use local_state::LocalState;
+pub(super) use local_state::warn_of_data_set_aside;
 
 /// The path at which a member takes requests to join.
 const JOIN_PATH: &str = "/members/join";
@@ -77,7 +77,7 @@ const JOIN_PATH: &str = "/members/join";
 const CANDIDATE_PATH: &str = "/members/candidate";
 
 pub(super) struct AutoJoin {
-    listed: Vec<InitialMember>,
+    listed: InitialCluster,
     /// The position of this member in `listed`.
     position: usize,
     record: Option<FoundingRecord>,
@@ -107,7 +107,7 @@ impl AutoJoin {
             }
         };
         let (local, cluster_id) = (LocalState::new(&config.storage.data_dir), OnceLock::new());
-        Ok(Some(Arc::new(AutoJoin { listed: listed.0, position, record, stateful_set, local, cluster_id })))
+        Ok(Some(Arc::new(AutoJoin { listed, position, record, stateful_set, local, cluster_id })))
     }
 
     /// Call this when the log exists, before the member sends or serves anything.
@@ -157,13 +157,13 @@ impl AutoJoin {
     /// How many of the listed members are wanted now, from the first on.
     async fn wanted_count(&self) -> Result<usize> {
         match &self.stateful_set {
-            Some((api, name)) => Ok(api.replicas(name).await?.min(self.listed.len())),
-            None => Ok(self.listed.len()),
+            Some((api, name)) => Ok(api.replicas(name).await?.min(self.listed.0.len())),
+            None => Ok(self.listed.0.len()),
         }
     }
 
     fn position_of(&self, peer_urls: &[String]) -> Option<usize> {
-        self.listed.iter().position(|listed| is_same_set(&listed.peer_urls, peer_urls))
+        self.listed.0.iter().position(|listed| is_same_set(&listed.peer_urls, peer_urls))
     }
 }
 
@@ -245,7 +245,7 @@ impl AutoJoin {
             Some((!connections.contains_key(&known.id), position, known.id))
         });
         let Some((_, position, id)) = surplus.max() else { return Ok(None) };
-        let name = &self.listed[position].name;
+        let name = &self.listed.0[position].name;
         member
             .remove_member(id)
             .await

@@ -93,7 +93,7 @@ impl AutoJoin {
             id: random_id(),
             peer_urls: config.cluster.peer_urls.clone(),
             is_empty: removed_from.is_none(),
-            founder: self.listed[0].peer_urls.clone(),
+            founder: self.listed.0[0].peer_urls.clone(),
         };
         let published = Arc::new(Mutex::new(Published { candidate, reason: "starting".to_owned() }));
         let serve = |listeners: Vec<Listener>, page: fn(&Published, &str) -> HttpResponse| {
@@ -132,7 +132,7 @@ impl Waiting<'_> {
 
     /// An error is the reason to wait.
     fn attempt(&mut self) -> Result<InitialPeers> {
-        let urls = self.urls_of_others();
+        let urls = self.join.listed.urls_of_others(&self.config.name);
         let mut rejection = None;
         for reply in peer_queries::remotes(self.client, &urls, QUERY_TIMEOUT) {
             let Ok(remote) = reply.response else { continue };
@@ -183,7 +183,7 @@ impl Waiting<'_> {
     fn found(&mut self) -> Result<InitialPeers> {
         let join = self.join;
         ensure!(self.removed_from.is_none(), "this member was removed from one, and founds no other");
-        ensure!(join.position == 0, "only {} may found one", join.listed[0].name);
+        ensure!(join.position == 0, "only {} may found one", join.listed.0[0].name);
         let record = join.record.as_ref().context("this member has no --founding-record")?;
         let (holder, begun) = (self.runtime.block_on(record.read())?, join.local.founding()?);
         ensure!(
@@ -205,14 +205,14 @@ impl Waiting<'_> {
     }
 
     fn check_others_are_empty(&self) -> Result<()> {
-        let wanted = &self.join.listed[..self.runtime.block_on(self.join.wanted_count())?];
+        let wanted = &self.join.listed.0[..self.runtime.block_on(self.join.wanted_count())?];
         ensure!(!wanted.is_empty(), "the StatefulSet has no replicas");
-        let urls = self.urls_of_others();
+        let urls = self.join.listed.urls_of_others(&self.config.name);
         let request = Request::get(CANDIDATE_PATH);
         let replies = peer_queries::all(self.client, &urls, &request, QUERY_TIMEOUT, |response| {
             serde_json::from_slice::<Candidate>(&response.body).ok()
         });
-        for (position, InitialMember { name, peer_urls }) in self.join.listed.iter().enumerate().skip(1) {
+        for (position, InitialMember { name, peer_urls }) in self.join.listed.0.iter().enumerate().skip(1) {
             let mut candidates = replies.iter().filter_map(|reply| reply.response.as_ref().ok());
             let Some(candidate) = candidates.find(|candidate| is_same_set(&candidate.peer_urls, peer_urls))
             else {
@@ -233,11 +233,6 @@ impl Waiting<'_> {
             );
         }
         Ok(())
-    }
-
-    fn urls_of_others(&self) -> Vec<String> {
-        let others = self.join.listed.iter().filter(|member| member.name != self.config.name);
-        others.flat_map(|member| member.peer_urls.clone()).collect()
     }
 }
 

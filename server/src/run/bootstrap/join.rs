@@ -16,6 +16,7 @@ use super::{
     InitialPeers, Origin, RESOLVE_TIMEOUT, has_run_before, own, reject_duplicate_urls, reject_outdated,
 };
 use crate::config::{Config, InitialCluster, InitialMember, MemberSource};
+use crate::version::version_in;
 
 const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -25,8 +26,7 @@ pub(super) fn join(config: &Config, listed: InitialCluster, client: &peers::Clie
     if matches!(config.cluster.bootstrap.source, MemberSource::Service(_)) {
         bail!("discovery URL should not be set when joining existing initial cluster");
     }
-    let others = listed.0.iter().filter(|member| member.name != config.name);
-    let urls: Vec<_> = others.flat_map(|member| member.peer_urls.clone()).collect();
+    let urls = listed.urls_of_others(&config.name);
     let remotes = successful(
         peer_queries::remotes(client, &urls, MEMBER_LIST_TIMEOUT),
         "failed to get cluster response",
@@ -155,9 +155,7 @@ fn describe(remote: &RemoteCluster) -> String {
 fn is_compatible(config: &Config, client: &peers::Client, urls: &[String]) -> bool {
     let request = peers::Request::get("/version");
     let replies = peer_queries::all(client, urls, &request, config.cluster.request_timeout(), |response| {
-        Version::parse(
-            serde_json::from_slice::<serde_json::Value>(&response.body).ok()?["etcdcluster"].as_str()?,
-        )
+        Version::parse(&version_in(response, "etcdcluster")?)
     });
     let Some(newest) = successful(replies, "failed to get version").into_iter().max() else { return false };
     let fits = newest >= Version::PROVISIONAL && Some(newest) <= Version::parse(&config.membership.version);

@@ -24,7 +24,7 @@ use replication::{Identity, LoggedChange, MembershipKind};
 use serde::{Deserialize, Serialize};
 use state::cluster::{Effect, Membership, validate};
 
-use crate::peer_probe::{Depth, PendingProbe};
+use crate::peer_probe::{Depth, start_probe};
 
 /// Why a member is not forced. Each variant has the name of a peer. Of several reasons, the first in this order is given.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -113,13 +113,12 @@ pub(super) fn probe_peers(
     timeout: Duration,
 ) -> Result<Vec<ProbedPeer>> {
     let peers: Vec<_> = membership.others(identity.member_id).collect();
-    let pending: Vec<_> =
-        peers.iter().map(|peer| PendingProbe::start(client, peer, Depth::State, timeout)).collect();
+    let pending: Vec<_> = peers.iter().map(|peer| start_probe(client, peer, Depth::State, timeout)).collect();
     let (sender, answers) = mpsc::channel();
     client.spawn(async move {
         for probe in pending {
             // The receiver may have stopped waiting.
-            let _ = sender.send(probe.answers().await);
+            let _ = sender.send(probe.await);
         }
     });
     let mut probed = Vec::new();

@@ -3,9 +3,6 @@
 
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::FileTypeExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::{env, fs, io};
@@ -63,10 +60,8 @@ pub(in crate::run) fn check_executable() -> Result<()> {
 
 /// The flags that the re-executed program will have. It reads their files again.
 pub(in crate::run) fn read_flags() -> Result<Flags> {
-    let words = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let environment = env::vars_os()
-        .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()));
-    let Parsed::Run(flags) = Flags::parse(words, environment)? else { bail!("the flags ask for help") };
+    let parsed = Flags::parse_with_environment(env::args_os().skip(1))?;
+    let Parsed::Run(flags) = parsed else { bail!("the flags ask for help") };
     Ok(flags)
 }
 

@@ -17,15 +17,11 @@ pub(in crate::services) type PermissionCheck<'a> = &'a dyn Fn(Access<'_>) -> Res
 /// The handler of a streaming RPC, which receives only admitted requests; see [`Stream`].
 pub(in crate::services) trait Handler<M> {
     /// Passes the caller of the next request to a handler that needs it.
-    fn admitted(&mut self, caller: &Caller) {
-        let _ = caller;
-    }
+    fn admitted(&mut self, _: &Caller) {}
 
     /// A permission was revoked after earlier requests were admitted. Cancel all work that is no longer allowed, before
     /// anything else is sent.
-    fn recheck(&mut self, may: PermissionCheck<'_>, out: &mut StreamOut<'_>) {
-        let _ = (may, out);
-    }
+    fn recheck(&mut self, _: PermissionCheck<'_>, _: &mut StreamOut<'_>) {}
 
     fn request(&mut self, request: M, out: &mut StreamOut<'_>);
 
@@ -33,19 +29,16 @@ pub(in crate::services) trait Handler<M> {
         out.finish(why);
     }
 
-    fn half_closed(&mut self, out: &mut StreamOut<'_>);
+    /// As in etcd, a stream usually goes on sending.
+    fn half_closed(&mut self, _: &mut StreamOut<'_>) {}
 
     /// Handles a completion addressed to the stream's call id.
-    fn answered(&mut self, response: Result<Frame, Status>, out: &mut StreamOut<'_>) {
-        let _ = (response, out);
-    }
+    fn answered(&mut self, _: Result<Frame, Status>, _: &mut StreamOut<'_>) {}
 
     fn wake(&mut self, out: &mut StreamOut<'_>);
 
     /// The stream leaves its loop, on whose thread this runs.
-    fn depart(&mut self, to: LoopId) {
-        let _ = to;
-    }
+    fn depart(&mut self, _to: LoopId) {}
 }
 
 pub(in crate::services) struct StreamAdmission {

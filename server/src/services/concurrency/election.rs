@@ -32,7 +32,7 @@ pub(in super::super) async fn campaign(
     let reply: TxnResponse = client.call(Method::Txn, &if_created(&key, 0, enqueue, read)).await?;
     let before = found(&reply, 0);
     let rev = before.map_or(revision(reply.header.as_ref()), |existing| existing.create_revision);
-    client.on_cancel(Method::Txn, &waiters::dequeue(&key, rev));
+    client.on_cancel(&waiters::dequeue(&key, rev));
     if before.is_some_and(|existing| existing.value != value) {
         put_if_leader(&client, &key, rev, &value, lease).await?;
     }

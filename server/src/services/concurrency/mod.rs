@@ -29,15 +29,15 @@ use std::time::Instant;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
-    DeleteRangeRequest, DeleteRangeResponse, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+    DeleteRangeRequest, DeleteRangeResponse, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
+    WatchResponse,
 };
 use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use base::mutants::fault;
 use bytes::{Bytes, BytesMut};
-pub(super) use election::{campaign, leader, observe, proclaim, resign};
 use net::front::grpc::{
-    Call, CallId, CallTimer, Code, Frame, Metadata, Method, NestedStream, Outcome, Services, Status,
-    StreamOut, StreamWaker,
+    Call, CallId, CallTimer, Code, Frame, Method, NestedStream, Outcome, Services, Status, StreamOut,
+    StreamWaker,
 };
 use prost::Message;
 use waiters::{found, if_created, oldest, revision, single_key};
@@ -45,7 +45,8 @@ use waiters::{found, if_created, oldest, revision, single_key};
 use super::admission::Handler;
 use super::router::Router;
 use crate::Member;
-use crate::member::NOT_PROPOSED;
+use crate::member::{NOT_PROPOSED, SavedCall};
+pub(super) use election::{campaign, leader, observe, proclaim, resign};
 
 type Steps = Pin<Box<dyn Future<Output = Result<(), Status>>>>;
 
@@ -54,38 +55,15 @@ pub(super) type Begin<M, F> = fn(Rc<LocalClient>, M) -> F;
 /// Drives the future of one lock or election call.
 pub(super) struct MultiStepCall<M> {
     begin: Box<dyn Fn(Rc<LocalClient>, M) -> Steps>,
-    context: CallContext,
+    router: Router,
+    /// The original caller, as the inner requests present it.
+    call: SavedCall,
+    waker: StreamWaker,
     client: Rc<LocalClient>,
     steps: Option<Steps>,
     /// The deadline and timeout error of the inner request in flight.
     pending: Option<(Instant, Status)>,
     watch: Option<NestedStream>,
-}
-
-/// The original caller, as the inner requests present it.
-#[derive(Clone)]
-struct CallContext {
-    router: Router,
-    id: CallId,
-    metadata: Metadata,
-    common_name: Option<String>,
-    waker: StreamWaker,
-}
-
-impl CallContext {
-    fn call<'c>(
-        &'c self,
-        method: Method,
-        now: Instant,
-        laps: &'c CallTimer,
-        buffer: &'c mut BytesMut,
-    ) -> Call<'c> {
-        let common_name = self.common_name.as_deref();
-        let (id, metadata) = (self.id, &self.metadata);
-        // Only logins need the address.
-        let address = None;
-        Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer }
-    }
 }
 
 impl<M> MultiStepCall<M> {
@@ -98,22 +76,27 @@ impl<M> MultiStepCall<M> {
     where
         M: 'static,
     {
-        let context = CallContext {
-            router: router.clone(),
-            id: call.id,
-            metadata: call.metadata.clone(),
-            common_name: call.common_name.map(str::to_owned),
-            waker,
-        };
+        let (router, mut call) = (router.clone(), SavedCall::of(call));
+        // Only logins need the address.
+        call.address = None;
         let begin = Box::new(move |client, request| Box::pin(begin(client, request)) as Steps);
-        MultiStepCall { begin, context, client: Rc::default(), steps: None, pending: None, watch: None }
+        MultiStepCall {
+            begin,
+            router,
+            call,
+            waker,
+            client: Rc::default(),
+            steps: None,
+            pending: None,
+            watch: None,
+        }
     }
 
     /// Polls the future and performs its actions until it has to wait.
     fn advance(&mut self, out: &mut StreamOut<'_>) {
         while let Some(steps) = &mut self.steps {
             // Results arrive through this handler. Only the pieces of a large one use the waker.
-            let waker = Waker::from(self.context.waker.clone());
+            let waker = Waker::from(self.waker.clone());
             let state = steps.as_mut().poll(&mut Context::from_waker(&waker));
             self.client.take_responses().into_iter().for_each(|frame| out.send(frame));
             if let Poll::Ready(outcome) = state {
@@ -141,8 +124,8 @@ impl<M> MultiStepCall<M> {
 
     fn call_service(&mut self, method: Method, request: Bytes, out: &mut StreamOut<'_>) {
         let (now, laps) = (out.now(), CallTimer::default());
-        let call = self.context.call(method, now, &laps, out.buffer());
-        match self.context.router.unary(call, request) {
+        let call = Call { method, now, ..self.call.resume(&laps, out.buffer()) };
+        match self.router.unary(call, request) {
             Outcome::Ready(reply) => self.client.put_response(reply),
             Outcome::Pending(timeout) => self.pending = Some((now + timeout.limit, timeout.late)),
         }
@@ -150,8 +133,8 @@ impl<M> MultiStepCall<M> {
 
     fn open_watch(&mut self, requests: Vec<Bytes>, out: &mut StreamOut<'_>) {
         let (now, laps) = (out.now(), CallTimer::default());
-        let call = self.context.call(Method::Watch, now, &laps, out.buffer());
-        match self.context.router.open_stream(call, self.context.waker.clone()) {
+        let call = Call { method: Method::Watch, now, ..self.call.resume(&laps, out.buffer()) };
+        match self.router.open_stream(call, self.waker.clone()) {
             Ok(stream) => {
                 let mut watch = NestedStream::new(stream);
                 for request in requests {
@@ -175,18 +158,18 @@ impl<M> MultiStepCall<M> {
 
     /// Deletes the key of an abandoned call. A member that rejects writes does so once it has caught up.
     fn run_cleanup(&self) {
-        let Some((method, request)) = self.client.take_cleanup() else { return };
-        let (context, member) = (self.context.clone(), &self.context.router.member);
+        let Some(request) = self.client.0.borrow_mut().cleanup.take() else { return };
+        let (router, call, member) = (self.router.clone(), self.call.clone(), &self.router.member);
         let cleanup = move |member: &Arc<Member>| {
+            let (method, id, now) = (Method::Txn, CallId::none(), member.now());
             let (laps, mut buffer) = (CallTimer::default(), BytesMut::new());
-            let call = context.call(method, member.now(), &laps, &mut buffer);
             // Ignore errors: the key is also deleted when its lease expires.
-            let _ = context.router.unary(Call { id: CallId::none(), ..call }, request);
+            let _ = router.unary(Call { method, id, now, ..call.resume(&laps, &mut buffer) }, request);
         };
         if member.unavailable().is_none() {
             return cleanup(member);
         }
-        let (id, lagging) = (self.context.id, Arc::clone(member));
+        let (id, lagging) = (self.call.id, Arc::clone(member));
         member.tasks.spawn(async move {
             lagging.wait_until_available().await;
             // The cleanup is no part of the canceled call.
@@ -200,7 +183,7 @@ impl<M> Drop for MultiStepCall<M> {
         fault!(CancellationFault::KeepsStep, self.pending = None);
         // The cleanup call has another id, so this does not cancel it.
         if self.pending.is_some() {
-            self.context.router.abandoned(Method::Txn, self.context.id);
+            self.router.abandoned(Method::Txn, self.call.id);
         }
         self.run_cleanup();
     }
@@ -210,10 +193,6 @@ impl<M> Handler<M> for MultiStepCall<M> {
     fn request(&mut self, request: M, out: &mut StreamOut<'_>) {
         self.steps = Some((self.begin)(Rc::clone(&self.client), request));
         self.advance(out);
-    }
-
-    fn half_closed(&mut self, _out: &mut StreamOut<'_>) {
-        // The call's only request has already arrived.
     }
 
     fn answered(&mut self, reply: Result<Frame, Status>, out: &mut StreamOut<'_>) {
@@ -226,7 +205,7 @@ impl<M> Handler<M> for MultiStepCall<M> {
     fn wake(&mut self, out: &mut StreamOut<'_>) {
         if let Some((_, late)) = self.pending.take_if(|(due, _)| *due <= out.now()) {
             // A transaction that still waits for memory must not be proposed after the cleanup.
-            self.context.router.abandoned(Method::Txn, self.context.id);
+            self.router.abandoned(Method::Txn, self.call.id);
             self.client.put_response(Err(late));
         }
         if let Some(watch) = &mut self.watch {
@@ -266,7 +245,7 @@ struct State {
     result: Option<Result<Frame, Status>>,
     events: VecDeque<Result<Frame, Status>>,
     responses: Vec<Frame>,
-    cleanup: Option<(Method, Bytes)>,
+    cleanup: Option<Bytes>,
 }
 
 /// The client through which a lock or election call uses the member's own services. It only records actions and
@@ -274,10 +253,7 @@ struct State {
 impl LocalClient {
     async fn call<A: Message + Default>(&self, method: Method, request: &impl Message) -> Result<A, Status> {
         self.0.borrow_mut().action = Some(Action::Call(method, request.encode_to_vec().into()));
-        let result = poll_fn(|_| match self.0.borrow_mut().result.take() {
-            Some(result) => Poll::Ready(result),
-            None => Poll::Pending,
-        });
+        let result = poll_fn(|_| self.0.borrow_mut().result.take().map_or(Poll::Pending, Poll::Ready));
         decode(result.await).await
     }
 
@@ -292,10 +268,7 @@ impl LocalClient {
 
     /// A canceled watcher is an error.
     async fn next_watch_response(&self) -> Result<WatchResponse, Status> {
-        let event = poll_fn(|_| match self.0.borrow_mut().events.pop_front() {
-            Some(event) => Poll::Ready(event),
-            None => Poll::Pending,
-        });
+        let event = poll_fn(|_| self.0.borrow_mut().events.pop_front().map_or(Poll::Pending, Poll::Ready));
         let response: WatchResponse = decode(event.await).await?;
         if response.compact_revision != 0 && response.cancel_reason.is_empty() {
             let text = "etcdserver: mvcc: required revision has been compacted";
@@ -318,8 +291,8 @@ impl LocalClient {
     }
 
     /// Sets the request to make if the call ends before `clear_cleanup`.
-    fn on_cancel(&self, method: Method, request: &impl Message) {
-        self.0.borrow_mut().cleanup = Some((method, request.encode_to_vec().into()));
+    fn on_cancel(&self, request: &TxnRequest) {
+        self.0.borrow_mut().cleanup = Some(request.encode_to_vec().into());
     }
 
     /// Keeps the call's effects.
@@ -341,10 +314,6 @@ impl LocalClient {
 
     fn take_responses(&self) -> Vec<Frame> {
         std::mem::take(&mut self.0.borrow_mut().responses)
-    }
-
-    fn take_cleanup(&self) -> Option<(Method, Bytes)> {
-        self.0.borrow_mut().cleanup.take()
     }
 }
 
@@ -369,7 +338,7 @@ pub(super) async fn lock(client: Rc<LocalClient>, request: LockRequest) -> Resul
     let header = if is_free {
         reply.header
     } else {
-        client.on_cancel(Method::Txn, &waiters::dequeue(&key, own_revision));
+        client.on_cancel(&waiters::dequeue(&key, own_revision));
         Some(waiters::wait_for_predecessors(&client, &prefix, &key, own_revision).await?.ok_or(EXPIRED)?)
     };
     client.clear_cleanup();

@@ -31,10 +31,10 @@ const SLOW_CLIENTS: u32 = 5;
 const GROWTH_BYTES: u64 = 128 << 20;
 
 pub(super) async fn own_facts(member: &Member) -> MemberFacts {
-    let (disk_free_bytes, disk_bytes) = member.health.disk_space().await.unwrap_or_default();
+    let (disk_free_bytes, disk_bytes) = member.health.history.disk_space().await.unwrap_or_default();
     let loads = loads(member).await;
     let (settings, membership, alarms) =
-        (member.health.settings(), member.members().get(), member.handles.alarms.get());
+        (member.health.history.settings(), member.members().get(), member.handles.alarms.get());
     let alarms = alarms.all().iter();
     let mut facts = MemberFacts {
         member_id: member.member_id(),

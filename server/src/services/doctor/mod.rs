@@ -17,7 +17,7 @@ use features::diagnosis::{
     read_previous_facts,
 };
 use features::usage::Scope;
-use net::front::grpc::{Call, Outcome};
+use net::front::grpc::Status;
 use net::front::http::HttpRequest;
 use net::front::tls::Endpoint;
 use peers::Request;
@@ -31,43 +31,29 @@ use server_base::admin_api::gravenpb::{
 use state::auth::Access;
 use tokio::task::JoinSet;
 
-use super::admission::Admitted;
+use super::admission::TaskCall;
 use crate::Member;
 use crate::metrics::Transfers;
 pub(super) use crate::peer_probe::FACTS_PATH;
-use crate::peer_probe::{Depth, PendingProbe};
+use crate::peer_probe::{Depth, start_probe};
 
-pub(super) fn diagnose(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
-    let token = token_of(&call);
-    member.respond_from_task(call.id, async move |member| Ok(collect(&member, token, admitted).await.0))
+pub(super) async fn diagnose(call: TaskCall<DiagnoseRequest>) -> Result<DiagnoseResponse, Status> {
+    Ok(collect(call).await.0)
 }
 
-pub(super) fn examine(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
-    let token = token_of(&call);
-    member.respond_from_task(call.id, async move |member| {
-        let (diagnosis, details, _) = collect(&member, token, admitted).await;
-        Ok(ExamineResponse { diagnosis: Some(diagnosis), details })
-    })
+pub(super) async fn examine(call: TaskCall<DiagnoseRequest>) -> Result<ExamineResponse, Status> {
+    let (diagnosis, details, _) = collect(call).await;
+    Ok(ExamineResponse { diagnosis: Some(diagnosis), details })
 }
 
-pub(super) fn explain(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
-    let token = token_of(&call);
-    member.respond_from_task(call.id, async move |member| {
-        let (DiagnoseResponse { header, members, .. }, _, troubles) = collect(&member, token, admitted).await;
-        Ok(ExplainResponse { header, members, findings: troubles.iter().map(Trouble::brief).collect() })
-    })
+pub(super) async fn explain(call: TaskCall<DiagnoseRequest>) -> Result<ExplainResponse, Status> {
+    let (DiagnoseResponse { header, members, .. }, _, troubles) = collect(call).await;
+    Ok(ExplainResponse { header, members, findings: troubles.iter().map(Trouble::brief).collect() })
 }
 
-fn token_of(call: &Call<'_>) -> Option<String> {
-    call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned())
-}
-
-async fn collect(
-    member: &Arc<Member>,
-    token: Option<String>,
-    admitted: Admitted<DiagnoseRequest>,
-) -> (DiagnoseResponse, Vec<MemberDetails>, Vec<Trouble>) {
-    let is_root = || member.authorizer().recheck(&admitted.caller, Access::Admin, member.reader()).is_ok();
+async fn collect(call: TaskCall<DiagnoseRequest>) -> (DiagnoseResponse, Vec<MemberDetails>, Vec<Trouble>) {
+    let TaskCall { member, caller, token, .. } = &call;
+    let is_root = || member.authorizer().recheck(caller, Access::Admin, member.reader()).is_ok();
     let was_root = is_root() && member.health.availability.may_show_names();
     let (token, request) = (token.as_deref().filter(|_| was_root), diagnosis::record_request(DEFAULT_SINCE));
     let scope = if was_root { Scope::ROOT } else { Scope::new(Some(Vec::new())) };
@@ -253,8 +239,7 @@ async fn facts_of(
 /// `None` if the member has no connections to peers.
 async fn probe(member: &Member, peer: &MemberRecord) -> Option<PeerProbe> {
     let client = member.environment.peers()?.client();
-    let answers =
-        PendingProbe::start(client, peer, Depth::Presence, PEER_TIMEOUT - PROBE_DELAY).answers().await;
+    let answers = start_probe(client, peer, Depth::Presence, PEER_TIMEOUT - PROBE_DELAY).await;
     Some(answers.result(member.cluster_id()).1)
 }
 

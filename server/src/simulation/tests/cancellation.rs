@@ -192,14 +192,14 @@ struct Held {
 
 fn block_password_thread(member: &Member) -> mpsc::Sender<()> {
     let (sender, released) = mpsc::channel();
-    assert!(member.authorizer().passwords.run(|| false, move || _ = released.recv()));
+    assert!(member.authorizer().passwords.threads.run(|| false, move || _ = released.recv()));
     sender
 }
 
 /// The member has one thread for passwords, which simulated time does not wait for.
 fn finish_hashes(member: &Member) {
     let (sender, finished) = mpsc::channel();
-    assert!(member.authorizer().passwords.run(|| false, move || _ = sender.send(())));
+    assert!(member.authorizer().passwords.threads.run(|| false, move || _ = sender.send(())));
     finished.recv().unwrap();
 }
 
