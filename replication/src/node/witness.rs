@@ -37,8 +37,9 @@ const UNLOCK_ELECTIONS_WHILE_ALONE: u64 = 10;
 /// A follower that awaits a return waits one tick longer after each read, up to this many election timeouts.
 const MAX_POLL_ELECTIONS: u64 = 5;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Mode {
+    #[default]
     Together,
     /// The record names a member as alone, or a delayed write may still do that. W acknowledges nothing.
     Unsettled,
@@ -54,6 +55,7 @@ pub(crate) struct WitnessInputs {
     pub(crate) is_peer_disk_full: bool,
 }
 
+#[derive(Default)]
 pub(super) struct Witness {
     /// 0 if the cluster has none.
     id: u64,
@@ -88,22 +90,9 @@ pub(super) struct Witness {
 impl Witness {
     pub(super) fn new(election_ticks: u64) -> Witness {
         Witness {
-            id: 0,
-            peer: 0,
             monitor: PeerMonitor::new(election_ticks),
             requests: Requests::new(election_ticks),
-            record: WitnessRecord::default(),
-            vote: None,
-            evidence: Evidence::default(),
-            mode: Mode::Together,
-            may_be_named: false,
-            wants_return: false,
-            refusing_reads: None,
-            acked: 0,
-            requested_mark: 0,
-            alone_from: 0,
-            times_alone: 0,
-            removal: 0,
+            ..Witness::default()
         }
     }
 }

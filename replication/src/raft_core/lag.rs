@@ -81,9 +81,8 @@ impl LagTracker {
                 leader_commit: commit,
                 target: commit,
                 target_tick: clock.tick,
-                excused_ticks: 0,
-                blocked_ticks: 0,
                 is_lagging: true,
+                ..LagTracker::default()
             };
         }
     }

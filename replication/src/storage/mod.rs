@@ -23,6 +23,7 @@ use self::batches::{Batch, Batches};
 use self::job::{Erasure, Job, LogWrite, NewLog, Task};
 use crate::node::ready::Persist;
 
+#[derive(Default)]
 pub(crate) struct Storage {
     /// `None` while a job has it.
     wal: Option<Box<wal::Wal>>,
@@ -66,24 +67,10 @@ impl Storage {
         wal.allow_longer_segments();
         Storage {
             wal: Some(Box::new(wal)),
-            lent_headroom: 0,
-            was_out_of_space: false,
             append_bytes,
-            batches: Batches::default(),
-            task: None,
-            reservations: Vec::new(),
-            is_saturated: false,
-            is_reading: false,
-            must_retry: false,
-            no_space: None,
-            has_restarted: false,
             needs_seal: true,
             written_since_tick: true,
-            idle_ticks: 0,
-            stalled_ticks: 0,
-            releasable_before: 0,
-            released_before: 0,
-            erasure: Erasure::default(),
+            ..Storage::default()
         }
     }
 

@@ -31,6 +31,7 @@ impl Cause {
     }
 }
 
+#[derive(Default)]
 pub(super) struct PeerMonitor {
     election_ticks: u64,
     /// The last message as a leader, a follower or a voter. It counts across terms.
@@ -49,17 +50,7 @@ pub(super) struct PeerMonitor {
 
 impl PeerMonitor {
     pub(super) fn new(election_ticks: u64) -> PeerMonitor {
-        PeerMonitor {
-            election_ticks,
-            last_heard: 0,
-            is_gone: false,
-            is_disk_full: false,
-            target: 0,
-            target_since: 0,
-            steady_since: 0,
-            wait: 0,
-            last_return: None,
-        }
+        PeerMonitor { election_ticks, ..PeerMonitor::default() }
     }
 
     /// A tick may follow a message at once, so one tick of silence means nothing.

@@ -18,6 +18,7 @@ const WRITE_ROUND_TRIPS: u64 = 4;
 /// With the default heartbeat interval.
 const DEFAULT_TICKS_PER_SECOND: u64 = 10;
 
+#[derive(Default)]
 pub(super) struct Requests {
     election_ticks: u64,
     pub(super) ticks_per_second: u64,
@@ -40,13 +41,8 @@ impl Requests {
         Requests {
             election_ticks,
             ticks_per_second: DEFAULT_TICKS_PER_SECOND,
-            latency: 0,
-            last_id: 0,
             first_id: 1,
-            pending: None,
-            failures: 0,
-            next_go_alone: 0,
-            next_read: 0,
+            ..Requests::default()
         }
     }
 
