@@ -2,7 +2,7 @@
 //!
 //! The log gets the commit index only with its next write. So before the apply stage begins a batch, it puts the
 //! position that the batch publishes into a [`wal::CommitFile`], which needs no sync. The next start raises the log's
-//! commit index to that position. A power cut may lose the file; `raft_core/held_changes.rs` has the changes for which
+//! commit index to that position. A power cut may lose the file; `raft_core/apply.rs` has the changes for which
 //! that is not acceptable.
 //!
 //! The log may end before the position, because a voter need not wait for its own write of a committed entry. Such a

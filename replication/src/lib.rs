@@ -18,12 +18,12 @@
 //! | the routes of a write, and what selects them | `policy.rs` |
 //! | which thread does what | `driver/`, `queue/handoff.rs` |
 //! | what holds after every step | `raft_core/invariants.rs` |
-//! | proposals | `queue/`, `raft_core/proposals.rs`, `raft_core/propose.rs`, `proposals/` |
+//! | proposals | `queue/`, `raft_core/proposals.rs`, `raft_core/propose.rs`, `proposals.rs` |
 //! | forwarding to the leader | `raft_core/forward.rs`, `raft_core/resend.rs` |
 //! | writing entries | `raft_core/persist.rs`, `storage/` |
 //! | committing at a follower | `node/announce.rs` |
 //! | applying entries | `raft_core/apply.rs`, `apply_stage.rs` |
-//! | what a member remembers after a kill, and after a power cut | `known_commit.rs`, `raft_core/held_changes.rs` |
+//! | what a member remembers after a kill, and after a power cut | `known_commit.rs`, `raft_core/apply.rs` |
 //! | preparing entries beside apply | `preparation.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |
 //! | replacing a lost leader | `node/election.rs` |

@@ -16,7 +16,6 @@
 
 mod activity;
 mod apply;
-mod arch;
 mod audit;
 mod auth;
 mod call_queue;
@@ -32,43 +31,29 @@ mod maintenance;
 mod member;
 mod metrics;
 mod peer_probe;
+pub mod program;
 mod run;
 mod services;
-mod signals;
 #[cfg(test)]
 mod simulation;
-mod system_call_probe;
 mod systemd;
 mod tasks;
 mod transport;
 mod version;
-mod wal_method;
 mod watch;
 mod wire;
 mod witness_handle;
 
 pub use apply::ResponseWriter;
-pub use arch::unsupported_arch;
 pub use config::{
     Config, ConfigError, FlagError, Flags, LogFormat, LogOutput, Logging, Parsed, SHADOWED, flag_table, help,
 };
 pub use descriptors::raise_limit as raise_descriptor_limit;
 pub use kv::{Failure, append_range};
 pub use logging::{error_chain, start as start_log, start_default as start_default_log};
-use member::running::Member;
+use member::Member;
 use net::listen::os_error;
 pub use run::{EmbeddedError, EmbeddedServer, Removal, Removed, Server};
 use state::memory;
 pub use systemd::ServiceManager;
-pub use version::version_text;
-
-/// For the program `graven` only.
-pub mod program {
-    pub use crate::descriptors::default_loops;
-    pub use crate::logging::queue::{QueuedLog, queue_log_lines};
-    pub use crate::run::{
-        allow_repair, begin_record, is_failed_start_fatal, log_settings, record_invalid_flags,
-    };
-    pub use crate::signals::{ignore_hangup_if_audited, ignore_unused_signals};
-    pub use crate::system_call_probe::{probe_system_calls, run_system_call_probe};
-}
+pub use version::{unsupported_arch, version_text};

@@ -11,7 +11,7 @@ use entries::{ENTRY_OVERHEAD, RejectReason, SpaceEffect};
 use super::handoff::Wake;
 use super::proposer::Rejected;
 use super::{INITIAL_BATCH_BYTES, Queue};
-use crate::proposals::batch::{Caller, ProposalBatch};
+use crate::proposals::{Caller, ProposalBatch};
 
 /// The size of a batch, unless one proposal is larger. The allocator maps much larger buffers anew each time.
 const MAX_BUFFER_BYTES: usize = 96 << 10;

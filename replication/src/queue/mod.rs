@@ -22,7 +22,7 @@ use entries::{
 };
 
 use crate::clock::Due;
-use crate::proposals::batch::{Caller, ProposalBatch};
+use crate::proposals::{Caller, ProposalBatch};
 use crate::queue::handoff::{Handoff, Wake};
 use crate::queue::peer_inbox::{Inbox, InboxSink};
 use crate::queue::proposer::Rejected;

@@ -14,7 +14,6 @@ mod catch_up;
 mod deferred;
 mod divergence;
 mod forward;
-mod held_changes;
 mod idle;
 mod invariants;
 mod lag;

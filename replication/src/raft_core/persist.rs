@@ -6,7 +6,7 @@ use base::mutants::fault;
 use entries::{Entry, Error, ReplicatedState};
 
 use super::RaftCore;
-use super::held_changes::is_held;
+use super::apply::is_held;
 use crate::extension::Extension;
 use crate::node::ready::Output;
 use crate::node::witness::WitnessInputs;

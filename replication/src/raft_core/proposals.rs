@@ -11,8 +11,7 @@ use entries::{Entry, Inspect, MembershipChange, RejectReason, ReplicatedState};
 use crate::apply_stage::Outcomes;
 use crate::clock::Clock;
 use crate::node::{Node, Placement};
-use crate::proposals::batch::{Caller, ProposalBatch};
-use crate::proposals::pending::{Forwarded, Original, PendingProposals, SentAt};
+use crate::proposals::{Caller, Forwarded, Original, PendingProposals, ProposalBatch, SentAt};
 use crate::queue::{Inputs, MAX_SPARE_CALLERS};
 
 pub(super) struct Proposals<S: ReplicatedState> {

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use entries::{Error, PeerProgress, ReplicatedState};
 
 use super::RaftCore;
-use crate::proposals::batch::ProposalBatch;
+use crate::proposals::ProposalBatch;
 use crate::storage::space::{self, Priority, UNLIMITED};
 
 /// Election timeouts for which proposals wait for the space that an earlier one may free.

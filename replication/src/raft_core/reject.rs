@@ -7,8 +7,7 @@ use entries::{Inspect, RejectReason, ReplicatedState};
 use super::proposals::{Proposals, WaitingChange};
 use super::state::State;
 use crate::clock::Clock;
-use crate::proposals::batch::{Filtered, ProposalBatch};
-use crate::proposals::pending::{AppendedBatch, SentAt};
+use crate::proposals::{AppendedBatch, Filtered, ProposalBatch, SentAt};
 
 impl<S: ReplicatedState> Proposals<S> {
     /// Rejects those that have waited too long. `term` is that of the last published entry. Runs every tick.

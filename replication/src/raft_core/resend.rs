@@ -21,8 +21,7 @@ use entries::{Inspect, Leadership, RejectReason, ReplicatedState};
 
 use super::proposals::Proposals;
 use crate::clock::Clock;
-use crate::proposals::batch::ProposalBatch;
-use crate::proposals::pending::{AppendedBatch, Forwarded, Original};
+use crate::proposals::{AppendedBatch, Forwarded, Original, ProposalBatch};
 use crate::read_index::pending::PendingReads;
 
 impl<S: ReplicatedState> Proposals<S> {

@@ -22,8 +22,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::node::ready::{Output, Persist};
 use crate::node::validate::DropReason;
 use crate::node::{InitialState, Node, NodeConfig, Placement};
-use crate::proposals::batch::Caller;
-use crate::proposals::pending::{Forwarded, PendingProposals, SentAt};
+use crate::proposals::{Caller, Forwarded, PendingProposals, SentAt};
 use crate::transport::{Message, MessageKind};
 
 type CheckResult = Result<(), String>;

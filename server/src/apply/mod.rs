@@ -9,7 +9,6 @@ mod machine;
 mod prefetch;
 mod request_times;
 mod responses;
-mod simple_response;
 mod stopwatch;
 mod ticket;
 

@@ -146,7 +146,7 @@ fn reject_shared_address(clients: &[Listener], http: &[Listener]) -> Result<(), 
 
 fn loops(flags: &Flags, cores: CoreCount) -> Result<usize, ConfigError> {
     match flags.uint("loops") {
-        0 => Ok(descriptors::default_loops(super::cores::for_loops(flags, cores))),
+        0 => Ok(descriptors::default_loops(super::cores_for_loops(flags, cores))),
         n if n <= MAX_LOOPS as u64 => Ok(n as usize),
         n => reject(format!("--loops must be at most {MAX_LOOPS} (set to {n})")),
     }

@@ -15,8 +15,7 @@ use base::threads::CoreCount;
 
 use super::flag_table::{Effect, FLAGS, Flag, IGNORED, Kind};
 use super::former_flags::{FormerFlag, FormerSetting};
-use super::notes::ConfigNote;
-use super::{RootPassword, file, gates, urls, values};
+use super::{ConfigNote, RootPassword, file, gates, urls, values};
 
 /// Why the command line is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

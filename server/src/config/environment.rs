@@ -10,8 +10,7 @@ use super::auth::{FILE_FLAG, RootPassword, VARIABLE};
 use super::command_line::{FlagError, Flags, Source, checked, env_name, redacted};
 use super::flag_table::{FLAGS, Flag, IGNORED};
 use super::former_flags::FORMER;
-use super::notes::ConfigNote;
-use super::{file, restrictions};
+use super::{ConfigNote, file, restrictions};
 
 /// Variables that are not flags.
 const NO_FLAGS: [&str; 3] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY", VARIABLE];

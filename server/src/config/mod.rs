@@ -15,7 +15,6 @@ mod bootstrap;
 mod clients;
 mod cluster;
 mod command_line;
-mod cores;
 mod embedded;
 mod environment;
 mod file;
@@ -23,8 +22,6 @@ pub mod flag_table;
 mod former_flags;
 mod gates;
 mod logging;
-mod membership;
-mod notes;
 mod restrictions;
 mod storage;
 mod tls;
@@ -34,21 +31,21 @@ mod values;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub(crate) use auth::{Auth, AuthTokens, JwtOptions, RootPassword};
-pub(crate) use backup::Backup;
 use base::text;
 use base::threads::CoreCount;
+use state::cluster::ClusterOptions;
+use tracing::{info, warn};
+
+pub(crate) use auth::{Auth, AuthTokens, JwtOptions, RootPassword};
+pub(crate) use backup::Backup;
 pub(crate) use bootstrap::{InitialCluster, InitialMember, MemberSource};
 pub(crate) use clients::{Clients, HttpOptions, redacted_command_line};
-pub(crate) use cluster::{AutoJoinSettings, Cluster, FoundingRecordLocation};
+pub(crate) use cluster::{AutoJoinSettings, Cluster, FoundingRecordLocation, reported_version};
 pub use command_line::{FlagError, Flags, Parsed, SHADOWED, help};
 pub(crate) use embedded::EmbeddedFlags;
 pub(crate) use gates::FeatureGate;
 pub(crate) use logging::{AuditSettings, Rotation, SlowThresholds};
 pub use logging::{LogFormat, LogOutput, Logging};
-pub(crate) use membership::reported_version;
-use notes::ConfigNote;
-use state::cluster::ClusterOptions;
 pub(crate) use state::compaction::AutoCompaction;
 pub(crate) use storage::Storage;
 pub(crate) use tls::Tls;
@@ -142,7 +139,7 @@ impl Config {
         if name == "default" {
             warnings.push(DEFAULT_NAME_WARNING.to_owned());
         }
-        let cores = cores::from_flags(flags)?;
+        let cores = cores(flags)?;
         let clients = Clients::from_flags(flags, cores, &mut warnings)?;
         let auth = Auth::from_flags(flags, &mut warnings)?;
         let gates = gates::parse(flags.text("feature-gates")).expect("validated during parsing");
@@ -163,8 +160,8 @@ impl Config {
             users_file: flags.path("users-file"),
             root_password: flags.root_password.clone(),
             clients,
-            membership: membership::from_flags(flags, &gates, cluster.election)?,
-            is_replica: membership::is_replica(flags)?,
+            membership: cluster::membership(flags, &gates, cluster.election)?,
+            is_replica: cluster::is_replica(flags)?,
             cluster,
             client_tls,
             peer_tls,
@@ -221,6 +218,95 @@ fn at_least_one(flags: &Flags, name: &str) -> Result<usize, ConfigError> {
 
 fn nonzero(duration: Duration) -> Option<Duration> {
     (duration != Duration::ZERO).then_some(duration)
+}
+
+/// The number of cores: `--cores`, or else `GOMAXPROCS`, or else the machine's.
+fn cores(flags: &Flags) -> Result<CoreCount, ConfigError> {
+    if flags.is_given("cores") {
+        at_least_one(flags, "cores")?;
+    }
+    Ok(flags.cores().unwrap_or_else(CoreCount::detected))
+}
+
+/// The most cores that event loops may use. A CPU quota can be raised while the member runs, so only the affinity bounds
+/// the machine's count. The loops check the quota whenever they would grow.
+fn cores_for_loops(flags: &Flags, cores: CoreCount) -> CoreCount {
+    if flags.cores().is_some() {
+        return cores;
+    }
+    let in_affinity = rustix::thread::sched_getaffinity(None).map_or(0, |set| set.count() as usize);
+    CoreCount::new(in_affinity.max(cores.get())).unwrap_or(cores)
+}
+
+impl Flags {
+    /// The count that replaces the machine's, if any.
+    pub(crate) fn cores(&self) -> Option<CoreCount> {
+        CoreCount::new(usize::try_from(self.uint("cores")).unwrap_or(usize::MAX)).or(self.go_max_procs)
+    }
+
+    fn read_go_max_procs(&mut self, environment: &[(String, String)]) {
+        let variable = environment.iter().find(|(name, _)| name == CoreCount::VARIABLE);
+        self.go_max_procs = variable.and_then(|(_, value)| CoreCount::from_variable(value));
+    }
+}
+
+/// A message about the sources of settings, to log once logging has started. It has etcd's text, where etcd has one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConfigNote {
+    /// An obsolete flag that is ignored.
+    IgnoredFlag(String),
+    /// `ETCD_VERSION`, which sets no flag.
+    SpecialVariable { key: String, value: String },
+    /// `NAME=value` of an unknown `ETCD_` variable.
+    UnknownVariable(String),
+    /// A variable that set a flag.
+    UsedVariable { name: String, value: String },
+    /// The configuration file in use.
+    File(PathBuf),
+    /// Flags and variables that are ignored because of that file.
+    BesideFile(String),
+    /// An unknown key in the file.
+    UnknownKey {
+        path: PathBuf,
+        line: usize,
+        /// The key, prefixed by its sections.
+        key: String,
+    },
+    /// A warning about a flag that is deprecated or has no effect.
+    Deprecated(&'static str),
+}
+
+impl ConfigNote {
+    /// Logs the message.
+    pub fn log(&self) {
+        match self {
+            ConfigNote::IgnoredFlag(flag_name) => warn!(flag_name, "flag is no longer supported - ignoring"),
+            ConfigNote::SpecialVariable { key, value } => {
+                warn!(key, value, "cannot set special environment variable");
+            }
+            ConfigNote::UnknownVariable(environment_variable) => {
+                warn!(environment_variable, "unrecognized environment variable");
+            }
+            ConfigNote::UsedVariable { name, value } => {
+                info!(
+                    variable_name = name,
+                    variable_value = value,
+                    "recognized and used environment variable"
+                );
+            }
+            ConfigNote::File(path) => info!(
+                path = %path.display(),
+                "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided"
+            ),
+            ConfigNote::BesideFile(names) => {
+                warn!(ignored = names, "settings beside the configuration file are ignored")
+            }
+            ConfigNote::UnknownKey { path, line, key } => {
+                warn!(path = %path.display(), line, key, "unrecognized key in the configuration file");
+            }
+            ConfigNote::Deprecated(text) => warn!("{text}"),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -551,5 +637,21 @@ mod tests {
         for (line, text) in cases {
             assert_eq!(rejection(line), text, "{line}");
         }
+    }
+
+    /// The result if a CPU quota allows one core at the start.
+    fn loop_cores(flag: Option<&str>, go_max_procs: Option<&str>) -> usize {
+        let variable = go_max_procs.map(|value| (CoreCount::VARIABLE.to_owned(), value.to_owned()));
+        let parsed = Flags::parse(flag.map(str::to_owned), variable).unwrap();
+        let Parsed::Run(flags) = parsed else { panic!("unexpected --help") };
+        cores_for_loops(&flags, CoreCount::new(1).unwrap()).get()
+    }
+
+    #[test]
+    fn only_a_given_count_keeps_the_loops_below_the_affinity() {
+        let in_affinity = rustix::thread::sched_getaffinity(None).unwrap().count() as usize;
+        assert_eq!(loop_cores(None, None), in_affinity);
+        assert_eq!(loop_cores(Some("--cores=1"), None), 1);
+        assert_eq!(loop_cores(None, Some("1")), 1);
     }
 }

@@ -12,23 +12,24 @@ use base::text::{Progress, ProgressReport, since_epoch};
 use base::threads::lock;
 pub(crate) use definitions::Families;
 pub(crate) use feature_series::{render_limits, render_replicas, render_witness};
-pub(crate) use initial_series::{init_for_member, init_for_peer};
+use features::diagnosis::Overload;
+use features::usage::{Figure, Figures};
 use net::front::Counters;
 use net::front::grpc::CallId;
 use net::front::loops::LoopId;
 use net::spans::Span;
 pub(crate) use process::{open_and_max_files, render_throttling};
+use prometheus::core::Collector;
 use prometheus::{Encoder, Registry, TextEncoder};
-pub(crate) use registry::gauge_series;
+pub(crate) use registry::{gauge_series, init_for_member, init_for_peer};
+use replication::RejectReason;
 pub(crate) use requests::{Operations, ReadTimes, Request, Times};
 pub(crate) use stages::{count_ending_threads, render as render_wal_sync, render_stages};
 
+use crate::version::arch_name;
+
 mod definitions;
 mod feature_series;
-mod figures;
-mod initial_series;
-mod latencies;
-mod overload;
 mod process;
 mod registry;
 mod requests;
@@ -38,6 +39,8 @@ mod stages;
 const SLOW_APPLY: Duration = Duration::from_millis(100);
 /// Default of `--warning-unary-request-duration`.
 const SLOW_REQUEST: Duration = Duration::from_millis(300);
+/// For each cause.
+const OVERLOAD_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 type Refresh = Box<dyn Fn(&Families) + Send + Sync>;
 
@@ -79,8 +82,8 @@ impl Metrics {
         let registry = Registry::new();
         let families = Families::register(&registry);
         families.server_version.with_label_values(&[server_version]).set(1);
-        initial_series::begin(&families);
-        families.build_info.with_label_values(&[env!("CARGO_PKG_VERSION"), crate::arch::name()]).set(1);
+        registry::init_at_start(&families);
+        families.build_info.with_label_values(&[env!("CARGO_PKG_VERSION"), arch_name()]).set(1);
         Metrics {
             families,
             registry,
@@ -167,7 +170,7 @@ impl Metrics {
             .encode(&self.registry.gather(), &mut text)
             .expect("registered families have values of their own type");
         let mut text = with_go_bounds(&String::from_utf8(text).expect("the text format is UTF-8"));
-        initial_series::declare_empty(&self.families, &mut text);
+        registry::declare_empty(&self.families, &mut text);
         self.front.render(&mut text);
         requests::render(&self.used_times(), &mut text);
         process::render(&mut text);
@@ -319,6 +322,102 @@ impl Transfer<'_> {
 impl Drop for Transfer<'_> {
     fn drop(&mut self) {
         lock(&self.transfers.0).retain(|one| one.number != self.number);
+    }
+}
+
+/// Counts and logs the writes that get `too many requests`.
+impl Metrics {
+    /// `reason` says why the write does not wait.
+    pub(crate) fn write_rejected(&self, cause: Overload, reason: &str, now: Instant) {
+        let rejected = self.writes_rejected_total.with_label_values(&[cause.label()]);
+        rejected.inc();
+        self.refused_for_memory_total.inc_by(cause.is_of_database().into());
+        let mut logged_at = lock(&self.overload_logged_at);
+        if logged_at[cause as usize].is_none_or(|at| now >= at + OVERLOAD_LOG_INTERVAL) {
+            logged_at[cause as usize] = Some(now);
+            drop(logged_at);
+            let (total, remedy) = (rejected.get(), cause.remedy());
+            tracing::warn!(
+                cause = cause.label(),
+                reason,
+                total,
+                remedy,
+                "too many requests: {}",
+                cause.summary()
+            );
+        }
+    }
+
+    /// Raft has rejected a proposal that cannot wait.
+    pub(crate) fn proposal_rejected(&self, why: RejectReason, now: Instant) {
+        if why == RejectReason::TooMany {
+            self.write_rejected(Overload::Log, "raft accepts no more proposals", now);
+        }
+    }
+
+    /// As the failed requests of a diagnosis.
+    pub(crate) fn rejected_writes(&self) -> [(&'static str, &'static str, u64); 4] {
+        let count = |label| self.writes_rejected_total.with_label_values(&[label]).get();
+        Overload::ALL.map(|cause| (Overload::METHOD, cause.label(), count(cause.label())))
+    }
+}
+
+/// The metrics that the member's record keeps.
+impl Metrics {
+    /// Unlike a scrape, this reads no file outside `/proc`.
+    pub(crate) fn figures(&self) -> Figures {
+        let mut figures = Figures::default();
+        let (by_method, [received_bytes, sent_bytes, connections, unsent_bytes]) = self.front.totals();
+        by_method.into_iter().for_each(|(method, count)| figures.add(Figure::Requests, method, count));
+        // Streams usually end by being canceled.
+        for (method, code, count) in self.front.failed_calls().into_iter().filter(|call| call.1 != "Canceled")
+        {
+            figures.add(Figure::Errors, &format!("{method} {code}"), count);
+        }
+        for (figure, value) in [
+            (Figure::ReceivedBytes, received_bytes),
+            (Figure::SentBytes, sent_bytes),
+            (Figure::Connections, connections),
+            (Figure::UnsentBytes, unsent_bytes),
+            (Figure::LockWaiters, self.front.open_calls(net::front::grpc::Method::Lock)),
+            (Figure::Puts, self.mvcc_put_total.get()),
+            (Figure::Deletes, self.mvcc_delete_total.get()),
+            (Figure::LeasesGranted, self.debugging_lease_granted_total.get()),
+            (Figure::LeasesExpired, self.debugging_server_lease_expired_total.get()),
+            (Figure::BackupFailures, self.backup().map_or(0, |(health, _)| health.failures)),
+            (Figure::AuditDropped, self.audit_dropped_lines_total.get()),
+        ] {
+            figures.add(figure, "", value);
+        }
+        for series in
+            self.network_peer_sent_bytes_total.collect().iter().flat_map(|family| family.get_metric())
+        {
+            figures.add(Figure::PeerSentBytes, "", series.get_counter().get_value() as u64);
+        }
+        let disconnects = self.network_disconnected_peers_total.collect();
+        for series in disconnects.iter().flat_map(|family| family.get_metric()) {
+            let peer = series.get_label().last().map_or("", |label| label.value());
+            figures.add(Figure::PeerDisconnects, peer, series.get_counter().get_value() as u64);
+        }
+        self.add_round_trips(&mut figures);
+        requests::add_latencies(&self.used_times(), &mut figures);
+        process::add_figures(&mut figures);
+        figures
+    }
+
+    fn add_round_trips(&self, figures: &mut Figures) {
+        let micros = |seconds: f64| (seconds * 1e6) as u64;
+        let families = self.network_peer_round_trip_time_seconds.collect();
+        for series in families.iter().flat_map(|family| family.get_metric()) {
+            let (histogram, mut below) = (series.get_histogram(), 0);
+            let bounded = histogram.get_bucket().iter();
+            let bounded = bounded.map(|bucket| (micros(bucket.upper_bound()), bucket.cumulative_count()));
+            let buckets = bounded.chain([(8_000_000, histogram.get_sample_count())]);
+            let buckets = buckets
+                .map(|(bound, total)| (bound, total.saturating_sub(std::mem::replace(&mut below, total))));
+            let peer = series.get_label().first().map_or("", |label| label.value());
+            figures.add_latencies(Figure::PeerRoundTrip, peer, micros(histogram.get_sample_sum()), buckets);
+        }
     }
 }
 

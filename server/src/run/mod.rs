@@ -28,7 +28,6 @@ mod start_log;
 mod storage;
 mod takeover;
 mod users;
-mod warm_up;
 mod witness_host;
 
 use std::net::SocketAddr;

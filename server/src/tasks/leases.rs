@@ -11,7 +11,7 @@ use state::kv::Operation;
 use state::lease::{CheckpointMode, ExpiredLease, RevocationPacer, checkpoint_interval};
 use tokio::sync::watch;
 
-use super::pending_skip::is_skip_pending;
+use super::is_skip_pending;
 use super::versions::PeerKinds;
 use crate::Member;
 use crate::apply::{InternalProposal, Ticket};

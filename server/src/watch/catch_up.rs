@@ -3,22 +3,23 @@
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
 use api::etcdserverpb::WatchResponse;
 use base::mutants::fault;
 use bytes::Bytes;
-use engine::{ChangeKind, Contents, Revision, View};
-use net::front::grpc::{Claim, Frame, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
+use engine::{ChangeKind, Contents, KeyRange, Revision, View};
+use net::front::grpc::{Claim, Frame, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut, StreamWaker};
 use state::lost_revisions::LostRevisions;
 use state::watch_index::Index;
 
 use super::events::StoredEvent;
-use super::fetch::HistoryFetch;
 use super::hub::Hub;
 use super::large_revision::{self, LargeRevision};
 use super::response::{self, send_events};
 use super::stream_state::{StreamState, Watcher};
+use crate::call_queue::FetchThreads;
 
 /// The records read in one slice: about a millisecond.
 const SLICE_RECORDS: usize = 4096;
@@ -407,6 +408,75 @@ impl<'i> Candidates<'i> {
         }
         found
     }
+}
+
+// Loads the history for a stream's next slice on a fetch thread, if it is not in the page cache.
+
+/// A fetch ends with the revision that reaches one of these, or after one slice of a large revision.
+const MAX_FETCHED_RECORDS: usize = 4096;
+const MAX_FETCHED_BYTES: usize = 2 << 20;
+const MAX_FETCHED_PREVIOUS_VALUES: usize = 128;
+
+pub(super) struct HistoryFetch {
+    pub(super) from: Revision,
+    until: Arc<OnceLock<i64>>,
+}
+
+impl HistoryFetch {
+    /// Wakes the stream at the end.
+    pub(super) fn start<'w>(
+        threads: &FetchThreads,
+        view: View,
+        waker: &StreamWaker,
+        from: Revision,
+        watchers: impl Iterator<Item = &'w Watcher>,
+    ) -> HistoryFetch {
+        let with_previous: Vec<_> =
+            watchers.filter(|watcher| watcher.previous).map(|watcher| watcher.range.clone()).collect();
+        let until = Arc::new(OnceLock::new());
+        let (result, waker) = (Arc::clone(&until), waker.clone());
+        threads.run(Some(waker.call_id()), move || {
+            // The slice meets the same error, and reports it.
+            result.get_or_init(|| load(&view.for_random_reads(), from, &with_previous).unwrap_or(i64::MAX));
+            waker.wake();
+        });
+        HistoryFetch { from, until }
+    }
+
+    /// The last revision that was loaded; `None` while the fetch runs.
+    pub(super) fn until(&self) -> Option<i64> {
+        self.until.get().copied()
+    }
+}
+
+fn load(view: &View, from: Revision, with_previous: &[KeyRange]) -> Result<i64, engine::Error> {
+    let mut index = Index::default();
+    with_previous.iter().for_each(|range| _ = index.register(range, ()));
+    let mut changes = view.contents().changes_from(from);
+    let (mut records, mut bytes, mut until, mut replacing) = (0, 0, from.main, Vec::new());
+    while let Some(change) = changes.try_next()? {
+        let is_full = records >= MAX_FETCHED_RECORDS
+            || bytes >= MAX_FETCHED_BYTES
+            || replacing.len() >= MAX_FETCHED_PREVIOUS_VALUES;
+        let first_sub = if change.revision.main == from.main { from.sub } else { 0 };
+        let is_past_slice = change.revision.sub - first_sub > large_revision::MAX_FETCHED_RECORDS;
+        if is_past_slice || (is_full && change.revision.main > until) {
+            break;
+        }
+        until = change.revision.main;
+        records += 1;
+        bytes += change.record.plain_len()?;
+        view.contents().read_dictionary_of(view.contents().record_of_change(&change)?)?;
+        if index.try_stab(change.key, ControlFlow::Break).is_break() {
+            replacing.push(change);
+        }
+    }
+    for changes in replacing.chunks(MAX_FETCHED_PREVIOUS_VALUES) {
+        view.contents().fetch_each(changes.to_vec(), |contents, change| {
+            StoredEvent::with_previous(change, contents)?.read_dictionaries(contents)
+        });
+    }
+    Ok(until)
 }
 
 #[cfg(test)]

@@ -13,9 +13,8 @@ use net::front::grpc::{CallId, MemoryBudget, StreamWaker};
 use net::front::loops::{LoopId, LoopInbox};
 use state::watch_index::{FoldedMultiply, Index};
 
-use super::changed_keys::ChangedKeys;
 use super::compaction::Compaction;
-use super::events::{EventBatch, LoopBatch};
+use super::events::{ChangedKeys, EventBatch, LoopBatch};
 use super::router::{Post, Router};
 use super::stream::WatchStream;
 use super::stream_state::StreamState;

@@ -23,9 +23,10 @@ use net::front::grpc::{
 };
 use state::watch_index::Index;
 
-use super::catch_up::{Candidates, SLICE_BYTES, SLICE_COMPARISONS, StreamIndex, cancel, cancel_as_compacted};
+use super::catch_up::{
+    Candidates, HistoryFetch, SLICE_BYTES, SLICE_COMPARISONS, StreamIndex, cancel, cancel_as_compacted,
+};
 use super::events::StoredEvent;
-use super::fetch::HistoryFetch;
 use super::hub::Hub;
 use super::response;
 use super::stream_state::{StreamState, Watcher};

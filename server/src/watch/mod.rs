@@ -24,7 +24,7 @@
 //! A large response needs room in the memory budget. Without room a synced watcher becomes unsynced too, and `catch_up`
 //! waits for the memory before it builds the response.
 //!
-//! The same happens if a previous value is not in the page cache. `catch_up` then waits for `fetch`.
+//! The same happens if a previous value is not in the page cache. `catch_up` then waits for a `HistoryFetch`.
 //!
 //! A revision may have millions of events. Apply does not post those, and `large_revision` reads them in slices. The
 //! loop's other calls wait while it handles posts, so it also leaves to the history what exceeds a bound: of the events
@@ -46,7 +46,7 @@
 //!
 //! When a snapshot replaces the state, or a batch is too large to post, no batch contains the changes. The loops are
 //! notified in order with the batches. Every watcher whose cursor, or whose loop's last seen revision, is below the new
-//! revision becomes unsynced, unless the batch has none of its keys (`changed_keys`).
+//! revision becomes unsynced, unless the batch has none of its keys (`ChangedKeys`).
 //!
 //! # Why progress notifications are monotonic
 //!
@@ -64,11 +64,9 @@
 //! for has one, beside its reason: the lowest revision from which a new watcher can continue.
 
 mod catch_up;
-mod changed_keys;
 mod compaction;
 mod delivery;
 mod events;
-mod fetch;
 mod filter;
 mod hub;
 mod large_revision;
@@ -90,8 +88,8 @@ mod tests;
 // For `router`, which `schedule_tests` compiles against other atomics.
 use std::sync::atomic;
 
-pub(crate) use changed_keys::ChangedKeys;
 pub(crate) use compaction::{Compaction, HeldCompactions};
+pub(crate) use events::ChangedKeys;
 pub(crate) use events::EventBatch;
 pub(crate) use hub::{Hub, WatchOptions};
 pub(crate) use stream::WatchStream;

@@ -15,10 +15,9 @@ use net::front::loops::LoopId;
 use net::spans::Span;
 use state::watch_index::{FoldedMultiply, Registration};
 
-use super::changed_keys::ChangedKeys;
+use super::catch_up::HistoryFetch;
 use super::compaction::Compaction;
-use super::events::LoopBatch;
-use super::fetch::HistoryFetch;
+use super::events::{ChangedKeys, LoopBatch};
 use super::large_revision::LargeRevision;
 
 pub(super) struct StreamState {

@@ -5,11 +5,10 @@
 //! key. The file becomes [`Flags`], so it is validated like a command line.
 //!
 //! ```text
-//!  bytes ──> text ──> yaml (with scalar) ──> keys (finds the flag) ──> value (checks the type) ──> Flags
+//!  bytes ──> text ──> yaml (with scalar) ──> keys (finds the flag) ──> flag_text (checks the type) ──> Flags
 //! ```
 
 mod keys;
-mod value;
 mod yaml;
 
 use std::collections::HashSet;
@@ -17,15 +16,17 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-pub(super) use keys::{flag_of_flat_key, key_of};
 use server_base::encoding;
+use yaml::{Node, Scalar};
 
 use self::keys::Key;
 use self::yaml::{Entry, Value};
 use super::command_line::{FlagError, Flags, Source, checked};
-use super::notes::ConfigNote;
+use super::flag_table::Kind;
 use super::restrictions::{self, restricts};
+use super::{ConfigNote, values};
 use crate::os_error::reason;
+pub(super) use keys::{flag_of_flat_key, key_of};
 
 /// Real files are a few kilobytes.
 const MAX_BYTES: u64 = 1 << 20;
@@ -68,7 +69,7 @@ pub(super) fn read(path: &Path) -> Result<Flags, FlagError> {
 fn name_and_value(entry: &Entry) -> (&str, String) {
     match entry.key.split_once([':', '=']) {
         Some((name, value)) => (name, value.to_owned()),
-        None => (&entry.key, value::untyped(&entry.node.value).unwrap_or_default()),
+        None => (&entry.key, untyped(&entry.node.value).unwrap_or_default()),
     }
 }
 
@@ -107,7 +108,7 @@ impl Reader<'_> {
             match (keys::look_up(section, key), &node.value) {
                 (Key::Section(name), Value::Map(entries)) => self.section(name, entries)?,
                 // etcd rejects an empty peer section, but no other empty section.
-                (Key::Section("peer-transport-security"), value) if value::is_null(value) => {
+                (Key::Section("peer-transport-security"), value) if is_null(value) => {
                     return reject("invalid peer-transport-security: there is nothing in it".to_owned());
                 }
                 (Key::Unknown, _) => {
@@ -120,7 +121,7 @@ impl Reader<'_> {
                             keys.join(", ")
                         ));
                     }
-                    if !value::is_null(&node.value) {
+                    if !is_null(&node.value) {
                         let path = self.path.to_owned();
                         self.flags.notes.push(ConfigNote::UnknownKey { path, line: *line, key: full });
                     }
@@ -130,16 +131,15 @@ impl Reader<'_> {
                 {
                     self.flags.set(flag, String::new(), Source::File(*line));
                 }
-                (_, value) if value::untyped(value).is_some_and(|text| text.is_empty()) => {}
+                (_, value) if untyped(value).is_some_and(|text| text.is_empty()) => {}
                 (Key::Section(_), _) => return reject("must be a section with keys of its own".to_owned()),
                 (Key::Former(former), value) => {
-                    let text = value::text(former.as_flag().kind, false, value);
+                    let text = flag_text(former.as_flag().kind, false, value);
                     self.flags.add_former(former, text, Source::File(*line));
                 }
                 (Key::Flag { flag, is_list }, value) => {
                     self.used.insert(*offset);
-                    let (text, earlier) =
-                        (value::text(flag.kind, is_list, value), self.flags.text(flag.name));
+                    let (text, earlier) = (flag_text(flag.kind, is_list, value), self.flags.text(flag.name));
                     match text.and_then(|text| checked(flag, &text)) {
                         Ok(text) if text != earlier && restricts(flag.name, earlier) => {
                             return reject(
@@ -153,6 +153,73 @@ impl Reader<'_> {
             }
         }
         Ok(())
+    }
+}
+
+// Converts a file's values to flag text, if they have the type that etcd requires.
+
+fn is_null(value: &Value) -> bool {
+    *value == Value::Scalar(Scalar::Null)
+}
+
+/// The text of a value of any type. It is empty for `""`, `[]` and null, and `None` for a section.
+fn untyped(value: &Value) -> Option<String> {
+    let word = |value: &Value| match value {
+        Value::Scalar(scalar) => Some(scalar.as_key().unwrap_or_default()),
+        _ => None,
+    };
+    match value {
+        Value::List(nodes) => {
+            Some(nodes.iter().map(|node| word(&node.value)).collect::<Option<Vec<_>>>()?.join(","))
+        }
+        _ => word(value),
+    }
+}
+
+/// Returns the flag text, or an error that names the required type.
+fn flag_text(kind: Kind, is_list: bool, value: &Value) -> Result<String, String> {
+    match (is_list, value) {
+        (true, Value::List(nodes)) => {
+            let words = nodes.iter().map(|Node { value, .. }| flag_text(kind, false, value));
+            Ok(words.collect::<Result<Vec<_>, _>>()?.join(","))
+        }
+        (true, Value::Scalar(Scalar::Text(word))) => Err(format!("must be a list, as in [{word}]")),
+        (true, _) => Err("must be a list".to_owned()),
+        (false, Value::Scalar(scalar)) => word(kind, scalar),
+        (false, _) => Err("must be one value".to_owned()),
+    }
+}
+
+fn word(kind: Kind, scalar: &Scalar) -> Result<String, String> {
+    match kind {
+        Kind::Bool => match scalar {
+            Scalar::Bool(on) => Ok(on.to_string()),
+            _ => Err("must be true or false".to_owned()),
+        },
+        Kind::Int | Kind::Uint | Kind::Uint32 => match scalar {
+            Scalar::Integer(..0) if kind != Kind::Int => Err("must not be negative".to_owned()),
+            Scalar::Integer(number) => Ok(number.to_string()),
+            Scalar::Text(text) if values::signed(text).is_ok() => {
+                Err("must be a whole number, without quotes".to_owned())
+            }
+            _ => Err("must be a whole number".to_owned()),
+        },
+        Kind::Duration => match scalar {
+            Scalar::Integer(nanoseconds) => Ok(format!("{nanoseconds}ns")),
+            Scalar::Text(text) => Err(match values::duration(text) {
+                Ok(meant) => format!("must be a whole number of nanoseconds: {text} is {}", meant.as_nanos()),
+                Err(_) => "must be a whole number of nanoseconds".to_owned(),
+            }),
+            _ => Err("must be a whole number of nanoseconds".to_owned()),
+        },
+        _ => match scalar {
+            Scalar::Text(text) => Ok(text.clone()),
+            Scalar::Null => Ok(String::new()),
+            other => {
+                let word = other.as_key().unwrap_or_default();
+                Err(format!("must be text: put {word:?} in quotes"))
+            }
+        },
     }
 }
 
