@@ -82,7 +82,7 @@ fn reports_the_result_of_an_auto_compaction() {
         let request = CompactionRequest { revision: 2, physical: false }.encode_to_vec();
         fixture.apply(Operation::Compaction, &request, Some(Ticket::Internal(InternalProposal::Compact)));
         assert!(fixture.end_batch().is_empty());
-        fixture.compactions.take().unwrap()
+        fixture.compaction_result.lock().unwrap().take().unwrap()
     };
     request_alarm(&mut fixture, AlarmAction::Activate, 0, 2);
     assert_eq!(compact(&mut fixture), Err(grpc::CORRUPT));

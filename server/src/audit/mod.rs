@@ -14,7 +14,6 @@ use std::time::{Instant, UNIX_EPOCH};
 
 pub(crate) use self::destination::check;
 use self::request::{Json, RequestFields};
-use self::writer::Queue;
 pub(crate) use self::writer::{AuditWriter, Queue, open};
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use base::mutants::fault;

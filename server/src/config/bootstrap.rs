@@ -120,11 +120,8 @@ impl InitialCluster {
     }
 
     pub(crate) fn urls_of_others(&self, name: &str) -> Vec<String> {
-        self.0
-            .iter()
-            .filter(|member| member.name != name)
-            .flat_map(|member| member.peer_urls.clone())
-            .collect()
+        let others = self.0.iter().filter(|member| member.name != name);
+        others.flat_map(|member| member.peer_urls.clone()).collect()
     }
 
     /// Each URL must appear only once.

@@ -265,8 +265,9 @@ fn versions(flags: &Flags) -> Result<(Version, Version), ConfigError> {
 
 fn suites(flags: &Flags) -> Result<Vec<Suite>, ConfigError> {
     let names = flags.text("cipher-suites").split(',').filter(|name| !name.is_empty());
-    let known = |name| {
-        Suite::known_to_go(name).map_or_else(|| reject(format!("unexpected TLS cipher suite {name:?}")), Ok)
+    let known = |name| match Suite::known_to_go(name) {
+        Some(suite) => Ok(suite),
+        None => reject(format!("unexpected TLS cipher suite {name:?}")),
     };
     names.map(known).collect()
 }

@@ -52,8 +52,8 @@ pub(crate) use cluster::{
 };
 pub(crate) use continuation::{Continuations, SavedCall};
 #[cfg(test)]
-pub(crate) use environment::{BoxFuture, Environment};
-pub(crate) use environment::{ServerEnvironment, WitnessHost};
+pub(crate) use environment::BoxFuture;
+pub(crate) use environment::{Environment, ServerEnvironment, WitnessHost};
 pub(crate) use health::{LEARNER_NOT_READY, LogDisk, NOT_PROPOSED, StartPhase, Unavailable, WAITS_FOR_PEER};
 pub(crate) use reads::{
     AdmittedRead, Consistency, LimitedCall, ReadCaller, ReadLimits, SnapshotSlots, Start, read_rejection,

@@ -180,11 +180,8 @@ pub(super) fn assemble(
         let is_interrupted = hosting.interruption();
         machine.end_waits_when(Box::new(move || is_stopping.load(Ordering::Relaxed) || is_interrupted()));
         let proposer = Arc::<OnceLock<_>>::default();
-        machine.maintainer_mut().follow_memory(memory_follower(
-            config,
-            Arc::clone(&handles.budget),
-            Arc::clone(&proposer),
-        ));
+        let follower = memory_follower(config, Arc::clone(&handles.budget), Arc::clone(&proposer));
+        machine.maintainer_mut().follow_memory(follower);
         let reject_duplicate = || {
             links
                 .reject_duplicate(&handles.members, &config.name)

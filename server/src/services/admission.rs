@@ -160,15 +160,14 @@ impl Admission<'_> {
     }
 
     /// Like [`Admission::admit_listed`], for a handler that is a task.
-    pub(super) fn admit_task<
-        M: Decode,
-        R: Message,
-        F: Future<Output = Result<R, Status>> + Send + 'static,
-    >(
+    pub(super) fn admit_task<M: Decode, R: Message, F>(
         self,
         check: impl FnOnce(&M) -> Result<(), Status>,
         handler: impl FnOnce(TaskCall<M>) -> F,
-    ) -> Outcome {
+    ) -> Outcome
+    where
+        F: Future<Output = Result<R, Status>> + Send + 'static,
+    {
         self.admit_listed(check, |member, call, Admitted { request, caller, .. }| {
             let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
             let has_common_name = call.common_name.is_some();

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
 use peers::{Request, Response};
-use prost::Message;
 use state::kv::Operation;
 use state::lease::{CheckpointMode, ExpiredLease, RevocationPacer, checkpoint_interval};
 use tokio::sync::watch;

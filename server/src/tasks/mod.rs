@@ -29,7 +29,6 @@ use base::threads::{Kind, Pool, lock};
 use corruption_check::{monitor_compaction_hashes, monitor_hashes, monitor_replica_hash};
 use leases::{LeaseExpiry, checkpoint_leases};
 use net::front::grpc::{self, Status};
-use prost::Message;
 use rustix::process::{Resource, getrlimit};
 use state::compaction::Compactor;
 use state::kv::Operation;

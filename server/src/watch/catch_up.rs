@@ -459,7 +459,7 @@ fn load(view: &View, from: Revision, with_previous: &[KeyRange]) -> Result<i64, 
             || bytes >= MAX_FETCHED_BYTES
             || replacing.len() >= MAX_FETCHED_PREVIOUS_VALUES;
         let first_sub = if change.revision.main == from.main { from.sub } else { 0 };
-        let is_past_slice = change.revision.sub - first_sub > large_revision::MAX_FETCHED_RECORDS;
+        let is_past_slice = change.revision.sub - first_sub > large_revision::MAX_RECORDS;
         if is_past_slice || (is_full && change.revision.main > until) {
             break;
         }

@@ -72,7 +72,7 @@ impl Jwt {
     pub(super) fn sign(&self, user: &str, revision: u64) -> Result<String, Status> {
         let exp = since_epoch().saturating_add(self.ttl).as_secs();
         let signed = format!("{}.{}", self.header, part(&Claims { exp, revision, username: user }));
-        let signature = self.key.sign.as_ref().and_then(|sign| sign(signed.as_bytes())).ok_or(VERIFY_ONLY)?;
+        let signature = self.key.sign(signed.as_bytes()).ok_or(VERIFY_ONLY)?;
         Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
@@ -83,7 +83,7 @@ impl Jwt {
         let (header, claims) = signed.split_once('.')?;
         let header: Header = read_part(header)?;
         let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-        if header.alg != self.method || !(self.key.verify)(signed.as_bytes(), &signature) {
+        if header.alg != self.method || !self.key.verify(signed.as_bytes(), &signature) {
             return None;
         }
         let ParsedClaims { username, revision, exp, nbf } = read_part(claims)?;
@@ -205,6 +205,15 @@ impl Key {
             sign: Some(Box::new(move |message| Some(hmac::sign(&signing, message).as_ref().to_vec()))),
             verify: Box::new(move |message, signature| hmac::verify(&key, message, signature).is_ok()),
         })
+    }
+
+    /// `None` with a key that can only verify.
+    fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
+        self.sign.as_ref()?(message)
+    }
+
+    fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
+        (self.verify)(message, signature)
     }
 }
 
