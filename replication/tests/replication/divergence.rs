@@ -65,7 +65,11 @@ fn a_follower_stops_at_an_entry_that_contradicts_its_own() {
 fn an_old_leader_cannot_stop_a_member_that_has_yet_to_apply_its_forcing() {
     let dir = tempfile::tempdir().unwrap();
     drop(follower(dir.path()));
-    let config = Config { force_new_cluster: Some(Bytes::new()), ..config(dir.path()) };
+    let config = Config {
+        force_new_cluster: Some(Bytes::new()),
+        revision_after_forcing: Some(1 << 50),
+        ..config(dir.path())
+    };
     let mut state = Recorder::default();
     let log = LogOpener::begin(&config, support::io(), state.at).unwrap().replay(&mut state).unwrap();
     let mut stepper = Stepper::new(&config, log, state, Box::new(NoPeers)).unwrap();
