@@ -31,7 +31,7 @@ mod maintenance;
 mod member;
 mod metrics;
 mod peer_probe;
-pub mod program;
+mod process;
 mod run;
 mod services;
 #[cfg(test)]
@@ -57,3 +57,15 @@ pub use run::{EmbeddedError, EmbeddedServer, Removal, Removed, Server};
 use state::memory;
 pub use systemd::ServiceManager;
 pub use version::{unsupported_arch, version_text};
+
+/// For the program `graven` only.
+pub mod program {
+    pub use crate::descriptors::default_loops;
+    pub use crate::logging::queue::{QueuedLog, queue_log_lines};
+    pub use crate::process::{
+        ignore_hangup_if_audited, ignore_unused_signals, probe_system_calls, run_system_call_probe,
+    };
+    pub use crate::run::{
+        allow_repair, begin_record, is_failed_start_fatal, log_settings, record_invalid_flags,
+    };
+}

@@ -1,4 +1,4 @@
-//! For the program `graven` only: what a process does before it starts its member.
+//! Prepares the process of the program `graven`: the signals that it ignores, and the system calls that it may make.
 
 use std::env;
 use std::ops::RangeInclusive;
@@ -11,9 +11,6 @@ use rustix::thread::{SecureComputingMode, secure_computing_mode};
 use tracing::warn;
 
 use crate::config::Flags;
-pub use crate::descriptors::default_loops;
-pub use crate::logging::queue::{QueuedLog, queue_log_lines};
-pub use crate::run::{allow_repair, begin_record, is_failed_start_fatal, log_settings, record_invalid_flags};
 
 // The signals that must not end the program, although their default action would.
 
