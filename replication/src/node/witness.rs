@@ -12,11 +12,10 @@
 
 mod copies;
 mod peer_monitor;
-mod removal;
 mod requests;
 
 use base::mutants::fault;
-use entries::Position;
+use entries::{EntryKind, MembershipChange, MembershipKind, Position};
 
 use self::copies::Evidence;
 use self::peer_monitor::{Cause, PeerMonitor};
@@ -37,8 +36,9 @@ const UNLOCK_ELECTIONS_WHILE_ALONE: u64 = 10;
 /// A follower that awaits a return waits one tick longer after each read, up to this many election timeouts.
 const MAX_POLL_ELECTIONS: u64 = 5;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Mode {
+    #[default]
     Together,
     /// The record names a member as alone, or a delayed write may still do that. W acknowledges nothing.
     Unsettled,
@@ -54,6 +54,7 @@ pub(crate) struct WitnessInputs {
     pub(crate) is_peer_disk_full: bool,
 }
 
+#[derive(Default)]
 pub(super) struct Witness {
     /// 0 if the cluster has none.
     id: u64,
@@ -88,22 +89,9 @@ pub(super) struct Witness {
 impl Witness {
     pub(super) fn new(election_ticks: u64) -> Witness {
         Witness {
-            id: 0,
-            peer: 0,
             monitor: PeerMonitor::new(election_ticks),
             requests: Requests::new(election_ticks),
-            record: WitnessRecord::default(),
-            vote: None,
-            evidence: Evidence::default(),
-            mode: Mode::Together,
-            may_be_named: false,
-            wants_return: false,
-            refusing_reads: None,
-            acked: 0,
-            requested_mark: 0,
-            alone_from: 0,
-            times_alone: 0,
-            removal: 0,
+            ..Witness::default()
         }
     }
 }
@@ -562,5 +550,37 @@ impl Node {
 
     fn position_at(&self, index: u64) -> Position {
         Position { index, term: self.raft.term_at(index).unwrap_or(0) }
+    }
+}
+
+/// A leader's own removal. If the record named a leader that has left, W would never vote for the remaining member.
+impl Node {
+    /// Whether the encoded change removes this member from a cluster that it leads beside a witness.
+    pub(super) fn removes_leader_beside_witness(&self, change: &[u8]) -> bool {
+        let is_own =
+            |change: MembershipChange| change.kind == MembershipKind::Remove && change.member_id == self.id;
+        self.has_witness() && self.is_leader() && MembershipChange::decode(change).is_ok_and(is_own)
+    }
+
+    /// Rule remove-self-after-return.
+    pub(super) fn may_append_own_removal(&self) -> bool {
+        fault!(WitnessFault::RemoveSelfAfterReturn, return true);
+        fault!(WitnessFault::NoAloneWhenRemoved, return true);
+        self.witness.mode == Mode::Together
+    }
+
+    pub(super) fn record_own_removal(&mut self) {
+        self.witness.removal = self.last_index();
+    }
+
+    /// For a new leader. Returns the index, or 0.
+    fn find_own_removal(&self) -> u64 {
+        let applied = self.raft.applied_index();
+        let log = self.raft.store();
+        let unapplied = log.range(applied + 1, (log.last() - applied) as usize);
+        let removals = unapplied.filter(|entry| {
+            entry.kind == EntryKind::Membership && self.removes_leader_beside_witness(&entry.data)
+        });
+        removals.last().map_or(0, |entry| entry.index)
     }
 }

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use api::membershippb::Attributes;
+use base::threads;
+use engine::{Reader, WarmUp};
 use features::usage;
 use net::front::grpc::MemoryBudget;
 use net::front::loops::{Listener, PreparedLoops};
@@ -26,20 +28,19 @@ use super::periodic_thread::{CpuMonitor, PeriodicThread};
 use super::repair::PeersFileWriter;
 use super::replica_file::ReplicaFile;
 use super::storage::{Opened, add_paths, prepare_replay};
-use super::warm_up::WarmUpThread;
 use super::witness_host::ServerWitnessHost;
 use super::{force, quota, readiness};
 use crate::Member;
 use crate::apply::{Applier, Dependencies, Handles, Waiter};
-use crate::audit::{AuditHandle, AuditWriter};
+use crate::audit::{self, AuditWriter};
 use crate::auth::Authorizer;
 use crate::config::Config;
 use crate::limits::{GRPC_OVERHEAD_BYTES, response_memory_limit};
 use crate::maintenance::{OnStall, Stall, Watchdog, WatchedDisk, Writes};
 use crate::member::{self, RaftHandles, RequestLimits, ServerEnvironment};
-use crate::metrics::{Metrics, advance_counter, render_replicas, render_witness};
+use crate::metrics::{Metrics, advance_counter};
 use crate::services::PeerHttpHandler;
-use crate::tasks::BackgroundTasks;
+use crate::tasks::{BackgroundTasks, StopOnDrop};
 use crate::transport::RaftTransport;
 use crate::watch::WatchOptions;
 
@@ -57,7 +58,7 @@ pub(super) struct Assembled {
     _periodic_thread: PeriodicThread,
     pub(super) data_dir: Arc<DataDir>,
     /// Shared with the thread that takes the requests to force.
-    audit: Arc<OnceLock<AuditHandle>>,
+    audit: Arc<OnceLock<Arc<audit::Queue>>>,
     /// This start has made the member a cluster of its own.
     is_forced: bool,
 }
@@ -76,7 +77,7 @@ impl Assembled {
     /// Gives the audit log the events of forcing.
     pub(super) fn attach_audit_log(&self, writer: Option<&AuditWriter>) {
         let Some(writer) = writer else { return };
-        let audit = self.audit.get_or_init(|| AuditHandle::of(writer));
+        let audit = self.audit.get_or_init(|| Arc::clone(&writer.queue));
         if self.is_forced {
             audit.write_event("forced");
         }
@@ -172,14 +173,15 @@ pub(super) fn assemble(
         if config.cluster.allow_outdated_etcd {
             handles.members.allow_outdated_etcd();
         }
-        machine.join_on_drop();
+        machine.maintainer_mut().join_on_drop();
         machine.set_data_dir(Arc::clone(&data_dir));
         let stop_flag = StopFlag::default();
         let is_stopping = Arc::clone(&stop_flag.0);
         let is_interrupted = hosting.interruption();
         machine.end_waits_when(Box::new(move || is_stopping.load(Ordering::Relaxed) || is_interrupted()));
         let proposer = Arc::<OnceLock<_>>::default();
-        machine.follow_memory(memory_follower(config, Arc::clone(&handles.budget), Arc::clone(&proposer)));
+        let follower = memory_follower(config, Arc::clone(&handles.budget), Arc::clone(&proposer));
+        machine.maintainer_mut().follow_memory(follower);
         let reject_duplicate = || {
             links
                 .reject_duplicate(&handles.members, &config.name)
@@ -253,7 +255,7 @@ pub(super) fn assemble(
         write_mode = raft.driver.policy.name(),
         loops = loops.inbox().loops(),
         compression_threads,
-        password_threads = member.authorizer().passwords.max_threads(),
+        password_threads = member.authorizer().passwords.threads.max_threads(),
         offloads_peer_writes = links.peers.offloads_writes(),
         "configured threads"
     );
@@ -278,7 +280,6 @@ pub(super) fn assemble(
     }
     let tasks = BackgroundTasks::spawn(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
-    connect_role_metrics(&member);
     member.start_health_history(config);
     Ok((
         Assembled {
@@ -298,18 +299,6 @@ pub(super) fn assemble(
         },
         loops,
     ))
-}
-
-fn connect_role_metrics(member: &Arc<Member>) {
-    // The member owns the metrics.
-    let weak = Arc::downgrade(member);
-    member.metrics().on_render(move |text| {
-        let Some(member) = weak.upgrade() else { return };
-        render_replicas(&member.replica_status(), text);
-        if let Some(view) = member.witness_view() {
-            render_witness(&view, text);
-        }
-    });
 }
 
 /// Reports the log's bytes before and after compression.
@@ -443,4 +432,52 @@ fn start_read_index(reads: &Reads) -> Option<Receiver<()>> {
         }
     });
     Some(response)
+}
+
+// A background thread that loads the indexes and then the newest values into the page cache after a start.
+
+/// It fills at most this fraction of the member's memory.
+const MEMORY_DIVISOR: u64 = 3;
+/// After each step it pauses for this many times the step's duration, so it slows down when the disk is busy.
+const INDEX_PAUSE: u32 = 1;
+const VALUE_PAUSE: u32 = 3;
+
+/// Stops the thread when dropped.
+pub(super) type WarmUpThread = StopOnDrop<Sender<()>, Option<()>>;
+
+impl WarmUpThread {
+    /// A member works without the thread, so a failure to start it is ignored.
+    pub(super) fn start(reader: Reader) -> WarmUpThread {
+        let (stop, stopped) = channel();
+        // A thread with a result does not take the reserved one of its kind.
+        let thread = threads::spawn(threads::Kind::Background, move || warm_up(&reader, &stopped));
+        StopOnDrop(thread.ok().map(|thread| (stop, thread)))
+    }
+}
+
+/// `None` if it was stopped.
+fn warm_up(reader: &Reader, stopped: &Receiver<()>) -> Option<()> {
+    let load = |mut pages: WarmUp, pause: u32| {
+        let bytes = pages.bytes();
+        loop {
+            let started = Instant::now();
+            if !reader.view().warm_up(&mut pages) {
+                return Some(bytes);
+            }
+            if stopped.recv_timeout(started.elapsed() * pause) != Err(RecvTimeoutError::Timeout) {
+                return None;
+            }
+        }
+    };
+    let (started, max_bytes) = (Instant::now(), state::memory::bytes() / MEMORY_DIVISOR);
+    let pages = reader.view().index_pages(max_bytes);
+    let index_bytes = load(pages, INDEX_PAUSE)?;
+    let pages = reader.view().value_pages(max_bytes - index_bytes);
+    let value_bytes = load(pages, VALUE_PAUSE)?;
+    if reader.view().device_reads().0 > 0 {
+        info!(index_bytes, value_bytes, took = ?started.elapsed(), "loaded the database into the page cache");
+    } else {
+        info!("the warm-up had nothing to load into the page cache");
+    }
+    Some(())
 }

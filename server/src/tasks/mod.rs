@@ -14,7 +14,6 @@ mod corruption_check;
 mod leases;
 mod library_deadlines;
 mod limit_counters;
-mod pending_skip;
 mod versions;
 mod witness_requests;
 
@@ -26,32 +25,33 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::CompactionRequest;
 use api::graven::MemberRecord;
 use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
-use base::threads::{Kind, Pool};
-pub(crate) use corruption_check::{
-    CHECKSUM_PATH, RevisionBody, check_initial_hashes, local_checksum, local_hash,
-};
+use base::threads::{Kind, Pool, lock};
 use corruption_check::{monitor_compaction_hashes, monitor_hashes, monitor_replica_hash};
 use leases::{LeaseExpiry, checkpoint_leases};
-pub(crate) use leases::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
-pub(crate) use library_deadlines::has_clock_of_library;
-pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
-use net::front::grpc;
-use prost::Message;
+use net::front::grpc::{self, Status};
 use rustix::process::{Resource, getrlimit};
 use state::compaction::Compactor;
-use state::kv::{Operation, Proposal};
+use state::kv::Operation;
 use state::lease::Lessor;
-use state::lost_revisions::LostRevisions;
+use state::library_records::LibraryRecord;
+use state::lost_revisions::{self, LostRevisions};
+use state::recovery;
 use tokio::sync::oneshot;
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
-pub(crate) use versions::{check_version, set_downgrade};
 use witness_requests::serve_witness;
 
 use crate::Member;
-use crate::apply::{InternalProposal, Ticket, rejection};
+use crate::apply::{InternalProposal, Ticket};
 use crate::config::AutoCompaction;
 use crate::logging::events;
 use crate::member::IDLE_INTERVAL;
+pub(crate) use corruption_check::{
+    CHECKSUM_PATH, RevisionBody, check_initial_hashes, local_checksum, local_hash,
+};
+pub(crate) use leases::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
+pub(crate) use library_deadlines::has_clock_of_library;
+pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
+pub(crate) use versions::{check_version, set_downgrade};
 
 /// The running background tasks. Dropping this stops them.
 pub(crate) struct BackgroundTasks {
@@ -262,7 +262,8 @@ impl AutoCompactor {
     fn step(&mut self, member: &Member, now: Instant) -> Duration {
         let Some(compactor) = &mut self.0 else { return IDLE };
         let revision = || member.reader().view().revision();
-        if let Some(outcome) = member.handles.compactions.take() {
+        let result = lock(&member.handles.compaction_result).take();
+        if let Some(outcome) = result {
             compactor.ended(now, revision(), for_compactor(outcome));
         }
         if compactor.time_to_next_check(now) == Some(Duration::ZERO)
@@ -285,13 +286,10 @@ fn for_compactor(outcome: Result<(), grpc::Status>) -> Result<(), String> {
 }
 
 fn propose(member: &Member, revision: i64) {
-    let operation = Operation::Compaction;
-    let request = CompactionRequest { revision, physical: false }.encode_to_vec();
-    let caller = member.authorizer().internal_caller();
-    let proposal = Proposal::wrap(caller.header(member.writes.ids.next()), operation, &request);
-    let ticket = member.waiter(Ticket::Internal(InternalProposal::Compact), operation);
-    if let Err(rejected) = member.writes.proposer.propose(proposal, ticket, operation.space_effect()) {
-        member.handles.compactions.set(Err(rejection(rejected.why)));
+    let (ticket, request) =
+        (Ticket::Internal(InternalProposal::Compact), CompactionRequest { revision, physical: false });
+    if let Err(status) = member.propose_own(ticket, Operation::Compaction, &request, None) {
+        *lock(&member.handles.compaction_result) = Some(Err(status));
     }
 }
 
@@ -307,7 +305,7 @@ async fn publish(member: &Member, attributes: Attributes) {
         let attempt = async {
             // Unapplied entries may contain other attributes, from an earlier run.
             member.with_timeout(member.catch_up()).await?;
-            pending_skip::skip_if_pending(member).await?;
+            skip_if_pending(member).await?;
             library_deadlines::convert(member).await;
             if is_known() && !has_clock_of_library(member) {
                 return Ok(());
@@ -316,9 +314,7 @@ async fn publish(member: &Member, attributes: Attributes) {
                 member_id: member.member_id(),
                 member_attributes: Some(attributes.clone()),
             };
-            member
-                .with_timeout(member.propose_and_wait(Operation::ClusterMemberAttrSet, &request, None))
-                .await
+            member.commit(Operation::ClusterMemberAttrSet, &request).await
         };
         match attempt.await {
             Ok(()) => return,
@@ -347,6 +343,24 @@ async fn promote_itself(member: &Member) {
         }
         member.sleep(options.election).await;
     }
+}
+
+// Ends a restore of several members: see `state::recovery`. No member publishes itself, and so serves, before that.
+
+/// A read error is ignored: the entry that publishes the member reads the same page, and apply handles it.
+fn is_skip_pending(member: &Member) -> bool {
+    lost_revisions::is_pending(member.reader().view().contents()).unwrap_or(false)
+}
+
+async fn skip_if_pending(member: &Member) -> Result<(), Status> {
+    if !is_skip_pending(member) {
+        return Ok(());
+    }
+    // With too few revisions left, apply takes as many as there are.
+    let (last, now) = (member.reader().view().revision(), member.environment.unix_time());
+    let next = recovery::unused_revision(last, now).unwrap_or(0);
+    let request = recovery::skip_request(next);
+    member.commit(LibraryRecord::OPERATION, &request).await
 }
 
 #[cfg(test)]

@@ -23,9 +23,10 @@ use net::front::grpc::{
 };
 use state::watch_index::Index;
 
-use super::catch_up::{Candidates, SLICE_BYTES, SLICE_COMPARISONS, StreamIndex, cancel, cancel_as_compacted};
+use super::catch_up::{
+    Candidates, HistoryFetch, SLICE_BYTES, SLICE_COMPARISONS, StreamIndex, cancel, cancel_as_compacted,
+};
 use super::events::StoredEvent;
-use super::fetch::HistoryFetch;
 use super::hub::Hub;
 use super::response;
 use super::stream_state::{StreamState, Watcher};
@@ -41,7 +42,7 @@ pub(super) const MAX_STEP_BYTES: usize = 16 << 20;
 const HEAD_BYTES: usize = 64;
 
 /// Clients resume after this code.
-const INTERRUPTED: Status = Status::fixed(
+pub(super) const INTERRUPTED: Status = Status::fixed(
     Code::Unavailable,
     "etcdserver: a large watch response cannot be completed; resume the watch",
 );
@@ -365,7 +366,7 @@ fn send(
     let header = (hub.header)(from.main);
     let frame = if has_pieces {
         if !has_sent_part {
-            let head = response::before_pieces(&header, watch_id, bytes, out.buffer());
+            let head = response::begin(&header, watch_id, out.buffer()).finish_before_pieces(bytes);
             out.send(head);
             stream.is_delayed = true;
         }

@@ -63,10 +63,8 @@ pub(in crate::run) fn check_executable() -> Result<()> {
 
 /// The flags that the re-executed program will have. It reads their files again.
 pub(in crate::run) fn read_flags() -> Result<Flags> {
-    let words = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let environment = env::vars_os()
-        .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()));
-    let Parsed::Run(flags) = Flags::parse(words, environment)? else { bail!("the flags ask for help") };
+    let parsed = Flags::parse_with_environment(env::args_os().skip(1))?;
+    let Parsed::Run(flags) = parsed else { bail!("the flags ask for help") };
     Ok(flags)
 }
 
