@@ -3,8 +3,6 @@
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
 mod os_file;
-#[cfg(all(target_os = "linux", not(feature = "portable")))]
-mod read_rings;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod unix;
 

@@ -104,7 +104,6 @@
 compile_error!("Graven needs a 64-bit target, because it maps its whole database into the address space");
 
 mod btree;
-pub mod design;
 mod error;
 mod file;
 mod inline_vec;
@@ -156,3 +155,18 @@ pub use mvcc::{
 #[cfg(any(test, feature = "testing"))]
 pub use page_counts::{PageCounts, count_pages};
 pub use reader_locks::ReaderLocks;
+
+/// How the engine works. These modules contain only documentation.
+///
+/// Each is the introduction of the private module with the same name. The files that it names are in that module's
+/// folder below `engine/src`.
+pub mod design {
+    #[doc = include_str!("btree/README.md")]
+    pub mod btree {}
+
+    #[doc = include_str!("mvcc/README.md")]
+    pub mod mvcc {}
+
+    #[doc = include_str!("maintenance/README.md")]
+    pub mod maintenance {}
+}

@@ -20,7 +20,6 @@ mod tail;
 mod tests;
 mod tree;
 mod verified;
-mod walk;
 mod working_state;
 mod write;
 
@@ -40,7 +39,7 @@ pub use checkpoint::page_writer::WriteSettings;
 pub(crate) use checkpoint::{Checkpoint, CheckpointDone};
 pub(crate) use page::{Page, RunRef, Value};
 pub(crate) use pager::Pager;
-pub(crate) use pager::paged::{PageChecksum, VALUE_OFFSET, page_checksums};
+pub(crate) use pager::read::{PageChecksum, VALUE_OFFSET, page_checksums};
 #[cfg(feature = "testing")]
 pub use pager::verify::add_repeated_bytes;
 pub use pager::verify::take_repeated_bytes;

@@ -15,9 +15,9 @@ use crate::mmap::{FilePage, PageBuffer, PageBytes, PageRange};
 use super::checkpoint::meta::{META_PAGES, Meta};
 use super::page::{Checksum, ExpectedPage, FileRun, Page, PageRef, RunRef, Shape, run};
 use super::pager::{Pager, new_buffer};
+use super::search::cursor::WalkPosition;
 use super::search::read::ReadTxn;
 use super::verified::Trust;
-use super::walk::WalkPosition;
 
 /// The position of a scrub. A new cursor is at the start, and it returns there after each round.
 #[derive(Clone, Debug, Default)]

@@ -8,7 +8,7 @@ use std::sync::{Arc, PoisonError};
 use base::mutants::fault;
 use rustix::mm::MprotectFlags;
 
-use super::anonymous::AnonymousMap;
+use super::arena::AnonymousMap;
 use super::arena::{Accounting, GROUP_SLOTS};
 use super::{Arena, ArenaSlot, PageBytes, PageNumber, SlotRange, WriterPage, aligned_range, prefetch_line};
 use crate::limits::PAGE_BYTES;

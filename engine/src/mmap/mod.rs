@@ -30,19 +30,17 @@
 //!   (`btree::space::other_processes`).
 #![allow(unsafe_code, reason = "memory maps; every block has a safety comment")]
 
-mod anonymous;
 mod arena;
 mod arena_writer;
 mod bus_error;
-mod fork;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux_io;
 mod map;
 mod numbers;
 mod open_run;
 mod page;
+mod process;
 mod range_locks;
-mod stack;
 #[cfg(test)]
 mod tests;
 
@@ -50,7 +48,6 @@ use std::ops::Range;
 
 pub(crate) use arena::Arena;
 pub(crate) use arena_writer::ArenaWriter;
-pub use fork::ForkDetector;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub(crate) use linux_io::{ReadRing, sync_file_range};
 pub(crate) use map::{CacheChecks, CacheSettings, mapped_bytes_of_process};
@@ -60,8 +57,8 @@ pub(crate) use open_run::OpenRun;
 pub(crate) use page::{
     LINE_BYTES, PageBuffer, PageBytes, SharedPage, WriterPage, prefetch, prefetch_line, prefetch_together,
 };
+pub use process::{ForkDetector, remaining_stack_bytes};
 pub(crate) use range_locks::{HAS_RANGE_LOCKS, find_range_lock, find_range_locks, lock_range, unlock_ranges};
-pub use stack::remaining_stack_bytes;
 
 /// Caps `requested` bytes of address space at `1 / share` of the process's limit (`ulimit -v`).
 pub(crate) fn within_limit(requested: u64, share: u64) -> u64 {

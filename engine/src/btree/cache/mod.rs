@@ -4,10 +4,9 @@
 //! |---|---|
 //! | `page_cache` | finding out that a page is missing, and reading many at once; start here |
 //! | `read_mode` | what a read does with a missing page, and whether the file exceeds the memory |
-//! | `scan_pages`, `direct_reads` | keeping scans from filling the page cache |
+//! | `scan_pages` | keeping scans from filling the page cache |
 //! | `read_ahead`, `warm_up` | loading pages for a defragmentation, and after a start |
 
-pub(super) mod direct_reads;
 pub(super) mod page_cache;
 pub(super) mod read_ahead;
 pub(super) mod read_mode;

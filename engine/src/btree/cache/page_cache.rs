@@ -17,8 +17,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize};
 
-use super::direct_reads::direct_read_from;
 use super::read_mode::{OnMiss, ReadContext, ReadMode};
+use super::scan_pages::direct_read_from;
 use crate::btree::page::Page;
 use crate::btree::pager::Pager;
 use crate::btree::search::cursor::Direction;
@@ -392,7 +392,7 @@ impl Pager {
 #[derive(Default)]
 pub(in crate::btree) struct ScanReadAhead {
     steps: usize,
-    /// Read-ahead stops before runs that `direct_reads` will read.
+    /// Read-ahead stops before runs that a `DirectReader` will read.
     pub(in crate::btree) stops_at_direct_reads: bool,
     /// The entry at which read-ahead has stopped.
     stopped_at: Option<usize>,

@@ -6,8 +6,8 @@
 //! read-ahead is harmless.
 
 use crate::btree::page::{FileRun, Page};
+use crate::btree::search::cursor::WalkPosition;
 use crate::btree::search::read::{BucketView, ReadTxn};
-use crate::btree::walk::WalkPosition;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageRange;

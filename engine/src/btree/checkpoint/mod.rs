@@ -56,7 +56,6 @@ mod read_back;
 mod spill;
 pub(super) mod state;
 pub(super) mod swap;
-mod zeros;
 
 use std::sync::Arc;
 

@@ -4,14 +4,12 @@
 //! | file | job |
 //! |---|---|
 //! | this one | the map, the arena, the length of the file, and whether writing has stopped |
-//! | `read` | following a reference, and copying a page or run |
-//! | `paged` | reading a few pages of a large value |
+//! | `read` | following a reference, copying a page or run, and reading a few pages of a large value |
 //! | `held` | the reads of the arena, and the rules on which their safety rests |
 //! | `verify` | checking bytes of the file against their checksum and their reference |
 
 mod held;
-pub(super) mod paged;
-mod read;
+pub(super) mod read;
 pub(super) mod verify;
 
 use std::io;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use base::mutants::fault;
 
 use super::Pager;
-use super::paged::{VALUE_OFFSET, pages_with};
+use super::read::{VALUE_OFFSET, pages_with};
 use crate::btree::cache::read_mode::{ReadContext, ReadMode};
 use crate::btree::page::{Checksum, FileRun, Page, Shape, run, validate};
 use crate::btree::verified::Trust;

@@ -6,8 +6,8 @@
 use super::cursor::Direction;
 use super::read::BucketView;
 use crate::btree::Weight;
-use crate::btree::cache::direct_reads::DirectReader;
 use crate::btree::cache::page_cache::ScanReadAhead;
+use crate::btree::cache::scan_pages::DirectReader;
 use crate::btree::page::run::{self, RUN_HEADER_BYTES};
 use crate::btree::page::{ExpectedPage, Page, RunRef, Value};
 use crate::error::Error;

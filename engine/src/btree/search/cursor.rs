@@ -1,15 +1,17 @@
 //! A cursor that iterates over a bucket in both directions.
+//!
+//! A walk over all buckets runs in slices. It resumes at a key ([`WalkPosition`]), so the tree may change between two.
 
 use std::ops::Range;
-
-use crate::error::Error;
-use crate::inline_vec::InlineVec;
-use crate::limits::PAGE_BYTES;
 
 use super::read::BucketView;
 use crate::btree::Weight;
 use crate::btree::cache::page_cache::ScanReadAhead;
 use crate::btree::page::Page;
+use crate::error::Error;
+use crate::inline_vec::InlineVec;
+use crate::limits::PAGE_BYTES;
+use crate::schema::{BUCKETS, Bucket};
 
 /// A position in one bucket. A new cursor is unpositioned until `seek`, `first` or `last` is called. An error makes it
 /// unpositioned again.
@@ -285,5 +287,55 @@ fn first_wanted(
     match direction {
         Direction::Forward => indexes.find(is_wanted),
         Direction::Back => indexes.rfind(is_wanted),
+    }
+}
+
+/// Where a walk resumes. Positions are ordered like the walk, and the default is its start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::btree) struct WalkPosition {
+    /// The number of the bucket, or [`BUCKETS`] at the end.
+    bucket: u8,
+    key: Vec<u8>,
+}
+
+impl WalkPosition {
+    pub(in crate::btree) fn is_at_end(&self) -> bool {
+        usize::from(self.bucket) == BUCKETS
+    }
+
+    pub(in crate::btree) fn bucket(&self) -> Bucket {
+        Bucket(self.bucket)
+    }
+
+    pub(in crate::btree) fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    /// Whether the walk reaches this position only after `key` of `bucket`.
+    pub(in crate::btree) fn is_after(&self, bucket: Bucket, key: &[u8]) -> bool {
+        (self.bucket(), self.key()) > (bucket, key)
+    }
+
+    /// Moves to `key` in the same bucket, or to the start of the next bucket if there is no key.
+    pub(in crate::btree) fn resume_at(&mut self, key: Option<Vec<u8>>) {
+        match key {
+            Some(key) => self.key = key,
+            None => {
+                self.bucket += 1;
+                self.key = Vec::new();
+            }
+        }
+    }
+}
+
+impl Page<'_> {
+    /// The index of the first cell that a walk visits. `from` is the key at which it resumes, if the page covers that.
+    /// So the walk passes `from` on only to the child at this index.
+    pub(in crate::btree) fn resume_index(self, from: Option<&[u8]>) -> usize {
+        match from {
+            None => 0,
+            Some(key) if self.is_leaf() => self.lower_bound(key),
+            Some(key) => self.child_for(key),
+        }
     }
 }

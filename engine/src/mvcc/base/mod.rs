@@ -40,9 +40,8 @@
 //! | file | job |
 //! |---|---|
 //! | `entry`, `run`, `segment` | the formats, and reading them |
-//! | `lookup`, `cursor`, `count` | gets, ranges and counts |
-//! | `prepared` | the lookups of a write, on another thread |
-//! | `young`, `step`, `run_writer` | a step, on any thread |
+//! | `lookup`, `cursor`, `count` | gets, ranges and counts; the lookups of a write, on another thread |
+//! | `young`, `step` | a step, on any thread |
 //! | `sweep`, `install`, `extents` | the writer's part: choosing a step, storing its result, deleting extents |
 //! | `load` | the puts of a very large write, which skip the young layer |
 //! | `layers` | both layers as they are stored, for exports, sizes and checks |
@@ -60,12 +59,10 @@ mod install;
 pub(super) mod layers;
 mod load;
 mod lookup;
-mod prepared;
 mod range_sizes;
 mod rewrite;
 mod room;
 mod run;
-mod run_writer;
 mod segment;
 mod step;
 mod sweep;
@@ -75,8 +72,8 @@ mod young;
 
 pub(super) use count::BaseCount;
 pub(super) use install::Recoded;
+pub use lookup::BaseHeads;
 pub(crate) use lookup::Numbers;
-pub use prepared::BaseHeads;
 pub(super) use room::copied_key_bytes;
 pub use step::{SweepStep, Swept};
 pub use sweep::BaseShape;

@@ -11,7 +11,7 @@ use base::threads;
 
 use super::KEPT_RECORD_BYTES;
 use super::entry::{Entry, Older};
-use super::run_writer::separator;
+use super::step::separator;
 use super::sweep::BaseShape;
 use crate::btree::{Cursor, Direction, Page, Skip};
 use crate::error::Error;

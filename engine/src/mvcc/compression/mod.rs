@@ -11,7 +11,7 @@
 //! it makes no copy, and an old view keeps its dictionaries.
 //!
 //! The sweep copies compressed values to the base as they are. After the extents, a rewrite passes over the segments
-//! (`segments.rs`).
+//! (`job.rs`).
 //!
 //! # Crash safety
 //!
@@ -24,7 +24,6 @@ mod encoder;
 mod job;
 mod retained;
 mod schedule;
-mod segments;
 mod sequences;
 #[cfg(feature = "testing")]
 pub mod testing;

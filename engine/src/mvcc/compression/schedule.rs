@@ -11,7 +11,7 @@ use base::mutants::fault;
 use base::threads::CoreCount;
 
 use super::encoder::Encoder;
-use super::segments::{SegmentDone, SegmentJob};
+use super::job::{SegmentDone, SegmentJob};
 use super::{Compression, Job, JobDone, MIN_VALUE_BYTES, Pass, Progress};
 use crate::btree::DiskState;
 use crate::error::Error;

@@ -22,7 +22,6 @@
 //! crash between the shortening of the free map and the truncation, the file is longer than the free map. The next
 //! *plan* phase detects that and starts with the truncation.
 
-mod holes;
 mod moves;
 
 use crate::error::Error;
@@ -31,8 +30,8 @@ use crate::mmap::FilePage;
 use super::freelist::Freelist;
 use crate::btree::Tree;
 use crate::btree::cache::read_ahead::{DefragmentReadAhead, ReadAheadWindow};
-use crate::btree::walk::WalkPosition;
-use holes::HoleFinder;
+use crate::btree::search::cursor::WalkPosition;
+use moves::HoleFinder;
 
 /// The result of one slice of defragmentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
