@@ -52,9 +52,8 @@ const IDLE_FOLD_FACTOR: u64 = 8;
 
 pub(super) struct SweepSchedule {
     pub(super) may_lag: bool,
-    /// The records of one rotation, and the memory that they take with their heads.
+    /// The records of one rotation, without their heads.
     rotation_bytes: u64,
-    rotation_memory: u64,
     /// The part of `Sweep::compacted_bytes` for which steps have begun.
     paid_bytes: u64,
     debt_bytes: u64,
@@ -81,7 +80,6 @@ impl SweepSchedule {
         SweepSchedule {
             may_lag: true,
             rotation_bytes: MIN_ROTATION_BYTES,
-            rotation_memory: MIN_ROTATION_BYTES,
             paid_bytes: 0,
             debt_bytes: 0,
             lag_bytes: 0,
@@ -114,9 +112,9 @@ impl SweepSchedule {
         let by_data = (store.tree.in_use_bytes() / DATA_DIVISOR)
             .min(store.estimate_live_bytes() / LIVE_DIVISOR)
             .max(SHORT_ROTATION_BYTES);
-        self.rotation_memory = by_memory.min(by_data).clamp(MIN_ROTATION_BYTES, MAX_ROTATION_BYTES);
+        let rotation_memory = by_memory.min(by_data).clamp(MIN_ROTATION_BYTES, MAX_ROTATION_BYTES);
         let record_bytes = store.average_record_bytes().unwrap_or(HEAD_BYTES);
-        self.rotation_bytes = self.rotation_memory * record_bytes / (record_bytes + HEAD_BYTES);
+        self.rotation_bytes = rotation_memory * record_bytes / (record_bytes + HEAD_BYTES);
 
         let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.observed_at, now));
         let kept_lag = self.lag_bytes as f64 * (1.0 - elapsed.div_duration_f64(LAG_TIME));

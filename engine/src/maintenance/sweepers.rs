@@ -1,9 +1,9 @@
 //! The threads that run the steps of the sweep. They start with the first step, and end when they are idle.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock};
 
-use base::threads::{Kind, Pool, StageClocks, Stall};
+use base::threads::{Kind, Pool, StageClocks, Stall, lock};
 
 use crate::mvcc::{SweepStep, Swept};
 
@@ -24,29 +24,19 @@ struct Results {
     on_done: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
-impl Results {
-    fn finished(&self) -> MutexGuard<'_, VecDeque<Swept>> {
-        self.finished.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn running(&self) -> MutexGuard<'_, usize> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Counts a step as running until it is dropped, also by a panic.
 struct RunningStep(Arc<Results>);
 
 impl RunningStep {
     fn new(results: &Arc<Results>) -> RunningStep {
-        *results.running() += 1;
+        *lock(&results.running) += 1;
         RunningStep(Arc::clone(results))
     }
 }
 
 impl Drop for RunningStep {
     fn drop(&mut self) {
-        *self.0.running() -= 1;
+        *lock(&self.0.running) -= 1;
         self.0.has_ended.notify_all();
     }
 }
@@ -74,7 +64,7 @@ impl Sweepers {
         self.threads.run(move || {
             let _store = StageClocks::enter(clocks);
             let swept = step.run();
-            results.finished().push_back(swept);
+            lock(&results.finished).push_back(swept);
             drop(running);
             if let Some(wake) = results.on_done.get() {
                 wake();
@@ -84,24 +74,24 @@ impl Sweepers {
 
     /// For a simulation.
     pub fn run_here(&self, step: SweepStep) {
-        self.results.finished().push_back(step.run());
+        lock(&self.results.finished).push_back(step.run());
     }
 
     /// Waits until each step that has begun has its result, and has dropped its view.
     pub fn wait(&self) {
         let _stall = Stall::begin();
-        let running = self.results.running();
+        let running = lock(&self.results.running);
         drop(self.results.has_ended.wait_while(running, |running| *running > 0));
     }
 
     /// Whether [`Sweepers::finished`] has a result.
     pub fn has_finished(&self) -> bool {
-        !self.results.finished().is_empty()
+        !lock(&self.results.finished).is_empty()
     }
 
     /// The oldest result that was not yet returned.
     pub fn finished(&self) -> Option<Swept> {
-        self.results.finished().pop_front()
+        lock(&self.results.finished).pop_front()
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use base::threads::{Kind, Pool, Stage, StageClocks, Stall};
+use base::threads::{Kind, Pool, Stage, StageClocks, Stall, lock};
 
 use super::pacer::{CHECKPOINT_RATE, DeviceShare, Pacer};
 use crate::error::Error;
@@ -35,7 +35,7 @@ pub struct BackgroundWriter {
     checkpoint_time: Option<Duration>,
 }
 
-type Written = Result<BackgroundWriteDone, Error>;
+pub(super) type Written = Result<BackgroundWriteDone, Error>;
 /// The result of a write, and its duration if it was a checkpoint.
 type Done = (Written, Option<Duration>);
 
@@ -54,10 +54,10 @@ struct WriterState {
 
 impl WriterState {
     fn run(&self, rate: &AtomicU64) {
-        let queued = self.queued.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let queued = lock(&self.queued).take();
         let Some((mut writing, report)) = queued else { return };
 
-        let notify = self.notify.lock().unwrap_or_else(PoisonError::into_inner);
+        let notify = lock(&self.notify);
         writing.allow_threads();
         let begun = Instant::now();
         let is_checkpoint = matches!(writing, BackgroundWrite::Checkpoint(_));
@@ -137,7 +137,7 @@ impl BackgroundWriter {
     /// Starts a write that a maintenance step has returned.
     pub fn begin(&mut self, writing: BackgroundWrite) {
         let (report, done) = channel();
-        *self.state.queued.lock().unwrap_or_else(PoisonError::into_inner) = Some((writing, report));
+        *lock(&self.state.queued) = Some((writing, report));
         self.done = Some(done);
 
         // Without a thread, the pool would write on the caller's stack, which may be small.

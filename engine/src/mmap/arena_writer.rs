@@ -2,10 +2,11 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use base::mutants::fault;
+use base::threads::lock;
 use rustix::mm::MprotectFlags;
 
 use super::arena::AnonymousMap;
@@ -66,7 +67,7 @@ impl ArenaWriter {
             segment.origin.store(origin, Ordering::Relaxed);
             segment.end.store(end as usize * PAGE_BYTES, Ordering::Release);
         }
-        self.arena.mappings.lock().unwrap_or_else(PoisonError::into_inner).push(map);
+        lock(&self.arena.mappings).push(map);
         self.mapped = end;
     }
 

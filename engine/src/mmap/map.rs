@@ -1,9 +1,10 @@
 //! The read-only map of the file.
 
 use std::io;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicPtr, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use base::threads::lock;
 use memmap2::{MmapOptions, MmapRaw, UncheckedAdvice};
 
 use super::{FilePage, PageBytes, aligned_range, bus_error};
@@ -106,13 +107,9 @@ impl Map {
         })
     }
 
-    fn mappings(&self) -> MutexGuard<'_, Vec<Mapping>> {
-        self.mappings.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Continues with a longer map of the same file. Existing references stay valid.
     pub(crate) fn grow(&self, longer: Map) {
-        let mut mappings = self.mappings();
+        let mut mappings = lock(&self.mappings);
         assert!(longer.reserved() > self.reserved(), "a map never shrinks");
         // The address comes before the length: see `Newest`.
         self.newest.start.store(longer.newest.as_mut_ptr(), Ordering::Release);
@@ -122,7 +119,7 @@ impl Map {
             // SAFETY: the mapping is shared and read-only, so the next access reads the same bytes from the file.
             let _ = unsafe { old.raw.unchecked_advise(UncheckedAdvice::DontNeed) };
         }
-        mappings.append(&mut longer.mappings());
+        mappings.append(&mut lock(&longer.mappings));
     }
 
     /// Unmaps the mappings shorter than `bytes`, which was once the result of [`Map::reserved`].
@@ -132,19 +129,19 @@ impl Map {
     /// No reference into the map, and no call of a method, may be left from before that time.
     pub(crate) unsafe fn unmap_shorter_than(&self, bytes: u64) {
         assert!(bytes <= self.reserved(), "the newest mapping stays");
-        self.mappings().retain(|mapping| mapping.raw.len() as u64 >= bytes);
+        lock(&self.mappings).retain(|mapping| mapping.raw.len() as u64 >= bytes);
     }
 
     /// The address space of all mappings of this map.
     pub(crate) fn mapped_bytes(&self) -> u64 {
-        self.mappings().iter().map(|mapping| mapping.raw.len() as u64).sum()
+        lock(&self.mappings).iter().map(|mapping| mapping.raw.len() as u64).sum()
     }
 
     /// Registers a new map with the SIGBUS handler, which prints the page and the file to stderr before the process
     /// dies. Reading a mapped page raises SIGBUS if the device fails or another process has truncated the file.
     pub(crate) fn watched(self, name: &str) -> Self {
         let index = bus_error::register(self.newest.as_mut_ptr() as usize, self.newest.len(), name);
-        self.mappings()[0].handler_index = index;
+        lock(&self.mappings)[0].handler_index = index;
         self
     }
 

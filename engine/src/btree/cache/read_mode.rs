@@ -9,7 +9,9 @@
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use base::threads::lock;
 
 use super::page_cache::MAX_PAGES_IN_FLIGHT;
 use super::warm_up::WarmUp;
@@ -133,7 +135,7 @@ impl Misses {
 
     #[cold]
     fn pages(&self) -> MutexGuard<'_, MissedPages> {
-        self.pages.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.pages)
     }
 }
 
@@ -182,7 +184,7 @@ impl Pager {
 
     /// Call it when the memory, the file or its map has a new length.
     pub(in crate::btree) fn update_read_ahead(&self) {
-        let mut advised = self.cold_file.advised_bytes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut advised = lock(&self.cold_file.advised_bytes);
         let wanted = self.exceeds_memory().then(|| self.map.reserved());
         if wanted == *advised {
             return;

@@ -19,7 +19,9 @@
 //! This is only a shortcut. After any failure the caller uses the map, which reports a page that is really corrupt.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
+
+use base::threads::lock;
 
 use super::page_cache::{NOTED_PERIODS, READ_GAP_PAGES};
 use crate::btree::page::Checksum;
@@ -62,17 +64,13 @@ enum Age {
 }
 
 impl ScanPages {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn unit_pages(&self, file: &dyn File) -> u32 {
         *self.unit_pages.get_or_init(|| file.cache_unit_bytes().div_ceil(PAGE_BYTES as u64) as u32)
     }
 
     /// `from_now` accepts only the verifications that begin after this call.
     pub(in crate::btree) fn end_period(&self, from_now: Trust) {
-        let mut queue = self.queue();
+        let mut queue = lock(&self.queue);
         queue.moving_periods = queue.moving_periods.saturating_sub(1);
 
         // The newest ranges are last, so the loop can end at the first old one.
@@ -94,12 +92,12 @@ impl Pager {
 
     /// Records that defragmentation is about to move runs.
     pub(crate) fn expect_moves(&self) {
-        self.scan_pages.queue().moving_periods = NOTED_PERIODS;
+        lock(&self.scan_pages.queue).moving_periods = NOTED_PERIODS;
     }
 
     /// Queues a run that was just written, if defragmentation has moved it.
     pub(in crate::btree) fn evict_later_if_moved(&self, range: PageRange) {
-        if range.pages > 1 && self.exceeds_memory() && self.scan_pages.queue().moving_periods > 0 {
+        if range.pages > 1 && self.exceeds_memory() && lock(&self.scan_pages.queue).moving_periods > 0 {
             self.evict_later(range);
         }
     }
@@ -114,7 +112,7 @@ impl Pager {
         }
         let unit_pages = self.scan_pages.unit_pages(file);
 
-        let mut queue = self.scan_pages.queue();
+        let mut queue = lock(&self.scan_pages.queue);
         queue.ranges.push_back((range, Age::ThisPeriod));
         queue.bytes += whole_units(range, unit_pages).bytes() as u64;
 
@@ -129,7 +127,7 @@ impl Pager {
             if !is_still_read {
                 self.evict(file, oldest, unit_pages);
             }
-            queue = self.scan_pages.queue();
+            queue = lock(&self.scan_pages.queue);
         }
     }
 

@@ -90,7 +90,7 @@ impl<'t> Cursor<'t> {
 
     /// Moves to the last key < `key`. Returns false, and becomes unpositioned, if there is none.
     pub(crate) fn seek_before(&mut self, key: &[u8]) -> Result<bool, Error> {
-        let found = self.try_seek_before(key);
+        let found = self.descend_to(key).and_then(|()| self.try_step(Direction::Back, Skip::Nothing));
         self.finish_move(found)
     }
 
@@ -158,11 +158,6 @@ impl<'t> Cursor<'t> {
             return Ok(true);
         }
         self.try_step(Direction::Forward, Skip::Nothing)
-    }
-
-    fn try_seek_before(&mut self, key: &[u8]) -> Result<bool, Error> {
-        self.descend_to(key)?;
-        self.try_step(Direction::Back, Skip::Nothing)
     }
 
     /// Sets the path to `key` or its insertion point, which may be the end of its leaf.

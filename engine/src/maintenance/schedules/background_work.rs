@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::maintenance::checkpoint_schedule::{
     EXTENTS_BYTES, MAX_EXTENTS_BYTES, Repacking, Urgency, frees_much,
 };
+use crate::maintenance::writer::Written;
 use crate::maintenance::{READ_AHEAD_BYTES, disk_space};
 use crate::mvcc::{
     BackgroundWrite, BackgroundWriteDone, CheckpointBacklog, ExtentWrite, ReadAhead, Store, SweepStep, Swept,
@@ -39,8 +40,6 @@ pub enum WriteOutcome {
         is_first: bool,
     },
 }
-
-type Written = Result<BackgroundWriteDone, Error>;
 
 impl Schedules {
     /// The pages that the next slices need, for a thread that calls [`ReadAhead::read`].

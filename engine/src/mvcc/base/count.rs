@@ -3,14 +3,12 @@
 //! The weights of the runs and of the heads add up to it, unless a blind put has replaced a key without knowing that. The
 //! sum is then an upper bound, and the keys of such a segment are counted one by one.
 
-use bytes::Bytes;
-
 use super::segment::{Segment, bounds};
 use crate::btree::{Direction, Weight};
 use crate::error::Error;
 use crate::limits::MAX_KEY_BYTES;
 use crate::mvcc::layout::long_keys::is_long;
-use crate::mvcc::{Contents, End, KeyRange};
+use crate::mvcc::{Contents, KeyRange};
 use crate::schema;
 
 /// Counting a key costs about as much as folding this many bytes, after which its count needs no read.
@@ -41,8 +39,7 @@ impl<'k> Span<'k> {
     }
 
     fn to_range(self) -> KeyRange {
-        let end = self.end.map_or(End::Unbounded, |end| End::Before(Bytes::copy_from_slice(end)));
-        KeyRange { start: Bytes::copy_from_slice(self.start), end }
+        KeyRange::between(self.start, self.end)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The entries of the base in a range of keys, in either order.
 //!
-//! A cursor reads a page only when its caller needs the next entry, so a short range reads no more than its own pages.
+//! A range that ends in its first page reads only that page. After it, a cursor reads ahead ([`READ_AHEAD_KEYS`]).
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use super::segment::{RunInfo, Segment};
 use crate::btree::{BucketView, Direction};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
-use crate::mvcc::{Contents, End, KeyRange};
+use crate::mvcc::{Contents, KeyRange};
 use crate::schema;
 
 /// A cursor that leaves its first page reads this many of the segment's keys ahead, and then twice as far each time. A
@@ -44,13 +44,6 @@ impl<'v> BaseCursor<'v> {
         &self.range
     }
 
-    fn end(&self) -> Option<&[u8]> {
-        match &self.range.end {
-            End::Before(end) => Some(end),
-            End::Single | End::Unbounded => None,
-        }
-    }
-
     /// Whether [`BaseCursor::peek`] would go on to another page.
     #[inline]
     pub(in crate::mvcc) fn needs_page(&self) -> bool {
@@ -69,7 +62,7 @@ impl<'v> BaseCursor<'v> {
             match self.take_from_runs(contents)? {
                 Some(entry) => {
                     self.is_finished = match self.direction {
-                        Direction::Forward => self.end().is_some_and(|end| entry.key >= end),
+                        Direction::Forward => self.range.end_key().is_some_and(|end| entry.key >= end),
                         Direction::Back => entry.key < &self.range.start[..],
                     };
                     self.next = (!self.is_finished).then_some(entry);
@@ -111,7 +104,7 @@ impl<'v> BaseCursor<'v> {
     }
 
     fn enter_next_segment(&mut self, contents: &Contents<'v>) -> Result<(), Error> {
-        let (start, end) = (&self.range.start[..], self.end());
+        let (start, end) = (&self.range.start[..], self.range.end_key());
         let segment = match (self.direction, self.segment) {
             (Direction::Forward, None) => Some(contents.segment_of(start)?),
             (Direction::Forward, Some(last)) => match last.end {

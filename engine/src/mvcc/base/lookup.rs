@@ -57,12 +57,11 @@ impl<'v> Contents<'v> {
                 break;
             }
         }
-        if segment.has_deltas() && self.is_trusting() {
+        if segment.has_deltas() && self.is_trusting() && hash.0.is_multiple_of(SAMPLED_READS) {
             // Beyond the memory, a fold would take the device from the gets and save them no read. They only say that
             // the store is not idle.
-            let filter_bytes =
-                if self.bucket(schema::RUNS).pager.exceeds_memory() { 1 } else { CACHED_READ_BYTES };
-            self.note_delta_reads(hash, (segment.runs().len() as u64 - 1) * filter_bytes);
+            let filter_bytes = if self.exceeds_memory() { 1 } else { CACHED_READ_BYTES };
+            self.note_scattered_read((segment.runs().len() as u64 - 1) * filter_bytes * SAMPLED_READS);
         }
         Ok(found)
     }
@@ -150,13 +149,9 @@ impl<'v> Contents<'v> {
 
     /// Notes that a read has paid for `pages` pages of deltas.
     pub(super) fn note_delta_pages(&self, key: &[u8], pages: usize) {
-        let page_bytes = if self.is_cold() { PAGE_BYTES as u64 } else { CACHED_READ_BYTES };
-        self.note_delta_reads(KeyHash::of(key), pages as u64 * page_bytes);
-    }
-
-    fn note_delta_reads(&self, hash: KeyHash, bytes: u64) {
-        if hash.0.is_multiple_of(SAMPLED_READS) {
-            self.note_scattered_read(bytes * SAMPLED_READS);
+        if KeyHash::of(key).0.is_multiple_of(SAMPLED_READS) {
+            let page_bytes = if self.is_cold() { PAGE_BYTES as u64 } else { CACHED_READ_BYTES };
+            self.note_scattered_read(pages as u64 * page_bytes * SAMPLED_READS);
         }
     }
 

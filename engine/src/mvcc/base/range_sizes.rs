@@ -6,8 +6,6 @@
 
 use std::ops::{ControlFlow, Range};
 
-use bytes::Bytes;
-
 use super::Numbers;
 use super::entry::{Entry, Older};
 use super::run::{KeyHash, Run};
@@ -17,7 +15,7 @@ use crate::error::Error;
 use crate::mvcc::inconsistencies::malformed_head;
 use crate::mvcc::layout::head::Newest;
 use crate::mvcc::read::key_sizes::estimated_live_bytes;
-use crate::mvcc::{Contents, End, KeyRange, KeySizes};
+use crate::mvcc::{Contents, KeyRange, KeySizes};
 use crate::schema;
 
 /// The samples that are read from the device together.
@@ -105,7 +103,7 @@ impl<'v> Contents<'v> {
             return found.then(|| Ok(self.full_key(heads.key(), heads.value()?)?.to_vec())).transpose();
         }
         let mut first = None;
-        let range = KeyRange { start: Bytes::copy_from_slice(from), end: End::Unbounded };
+        let range = KeyRange::between(from, None);
         _ = self.visit_layers(&range, |layered| {
             first = Some(layered.key.to_vec());
             Ok(ControlFlow::Break(()))

@@ -8,8 +8,6 @@
 //! | an entry that a record *at* the compact revision hides, which the sweep does not move yet | it loses its value |
 //! | the key of a segment | it becomes the start of the segment's first key |
 
-use bytes::Bytes;
-
 use super::cursor::BaseCursor;
 use super::entry::Entry;
 use super::segment::{NewSegment, Segment};
@@ -21,20 +19,12 @@ use crate::error::Error;
 use crate::mvcc::layout::long_keys::common_bytes;
 use crate::mvcc::layout::record::{self, KeyValue};
 use crate::mvcc::read::contents::decode_head;
-use crate::mvcc::{Contents, End, Head, KeyRange, Store, StoredRecord};
+use crate::mvcc::{Contents, Head, KeyRange, Store, StoredRecord};
 use crate::schema;
 
 /// Appends the new form of an event, with the numbers of the head. Returns false if the old form stays.
 pub(in crate::mvcc) type Recode<'r> =
     &'r mut dyn FnMut(StoredRecord<'_>, &Head, &mut Vec<u8>) -> Result<bool, Error>;
-
-impl<'v> Contents<'v> {
-    /// The entries from `start` to before `end`.
-    fn entries_in(start: &[u8], end: Option<&[u8]>) -> BaseCursor<'v> {
-        let end = end.map_or(End::Unbounded, |end| End::Before(Bytes::copy_from_slice(end)));
-        BaseCursor::new(KeyRange { start: Bytes::copy_from_slice(start), end }, Direction::Forward)
-    }
-}
 
 impl Entry<'_> {
     pub(super) fn has_value(&self) -> bool {
@@ -93,7 +83,7 @@ impl Plan {
         let young = &mut buffers.young;
         young.clear();
         let mut next = self.span().1.map(<[u8]>::to_vec);
-        let mut entries = Contents::entries_in(from, next.as_deref());
+        let mut entries = BaseCursor::new(KeyRange::between(from, next.as_deref()), Direction::Forward);
         let mut event = Vec::new();
         while let Some(entry) = entries.peek(contents)? {
             entries.advance();

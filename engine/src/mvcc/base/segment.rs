@@ -17,14 +17,12 @@
 use std::borrow::Cow;
 use std::ops::Bound;
 
-use bytes::Bytes;
-
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::inconsistencies::{display_key, inconsistent};
 use crate::mvcc::layout::long_keys::{LabelPosition, MAX_SHORT_KEY_BYTES, is_long, labeled};
 use crate::mvcc::layout::{labels, varint};
-use crate::mvcc::{Contents, End, KeyRange, Revision, Store};
+use crate::mvcc::{Contents, KeyRange, Revision, Store};
 use crate::schema;
 
 const RUN_INFO_BYTES: usize = 60;
@@ -251,8 +249,7 @@ impl<'v> Contents<'v> {
 
     /// The range of the bucket `keys` that has the heads from `start` to before `end`.
     pub(super) fn heads_between(&self, start: &[u8], end: Option<&[u8]>) -> Result<KeyRange, Error> {
-        let end = end.map_or(End::Unbounded, |end| End::Before(Bytes::copy_from_slice(end)));
-        self.tree_range_of(&KeyRange { start: Bytes::copy_from_slice(start), end })
+        self.tree_range_of(&KeyRange::between(start, end))
     }
 
     /// The segment that covers `key`. The store must have a base.

@@ -5,9 +5,9 @@
 //! byte would be written 50 times. With six deltas that are folded at half the base run, it is written 3.7 times.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use base::threads::Stage;
+use base::threads::{Stage, lock};
 
 use super::entry::{Entry, Older};
 use super::run::{KeyHash, NewIndex, decode_part};
@@ -39,11 +39,11 @@ pub(super) struct SpareBuffers(Arc<Mutex<Vec<StepBuffers>>>);
 
 impl SpareBuffers {
     pub(super) fn take(&self) -> StepBuffers {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).pop().unwrap_or_default()
+        lock(&self.0).pop().unwrap_or_default()
     }
 
     pub(super) fn keep(&self, buffers: StepBuffers) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(buffers);
+        lock(&self.0).push(buffers);
     }
 }
 

@@ -4,8 +4,9 @@
 use std::collections::hash_map::{Entry, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::mem;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
+use base::threads::lock;
 use bytes::BytesMut;
 
 use super::dictionaries::DictionaryRuns;
@@ -45,8 +46,7 @@ impl Retained {
         decompress: impl FnOnce(&mut [u8]) -> Result<(), Error>,
     ) -> Result<&[u8], Error> {
         let records = self.0.get_or_init(Box::default);
-        let (number, mut record) =
-            records.allocator.lock().unwrap_or_else(PoisonError::into_inner).allocate(revision, len);
+        let (number, mut record) = lock(&records.allocator).allocate(revision, len);
         let level = number.ilog2() as usize;
         let cells =
             records.levels[level].get_or_init(|| (0..1_usize << level).map(|_| RecordCell::new()).collect());

@@ -149,10 +149,8 @@ impl OldStates {
             out.extend_from_slice(summary);
             Taken::Summary
         } else {
-            let KeyValue { key, create, modified, version, lease, .. } =
-                KeyValue::parse(&item[1..]).ok_or_else(|| malformed_record(revision))?;
-            let head = Head { create, modified, sub: revision.sub, version, lease };
-            contents.copy_event(key, &head, self.at, records, out)?;
+            let event = KeyValue::parse(&item[1..]).ok_or_else(|| malformed_record(revision))?;
+            contents.copy_event(event.key, &event.head(revision.sub), self.at, records, out)?;
             Taken::Event
         };
         base::threads::pace_item(out.len());

@@ -355,6 +355,12 @@ pub(crate) struct KeyValue<'v> {
 }
 
 impl<'v> KeyValue<'v> {
+    /// The head after this event, which does not store its sub revision.
+    #[inline]
+    pub(crate) fn head(&self, sub: i64) -> Head {
+        Head { create: self.create, modified: self.modified, sub, version: self.version, lease: self.lease }
+    }
+
     /// `None` unless the bytes are an event that [`NewRecord`] could have written.
     #[inline(always)]
     pub(crate) fn parse(mut bytes: &'v [u8]) -> Option<KeyValue<'v>> {

@@ -14,10 +14,6 @@ pub struct Revision {
 /// Bytes of a revision as a key of the bucket `revisions`.
 pub(crate) const REVISION_KEY_BYTES: usize = 16;
 
-// The fields of that key.
-const KEY_MAIN: Range<usize> = 0..8;
-const KEY_SUB: Range<usize> = 8..REVISION_KEY_BYTES;
-
 // The fields of etcd's key. Only the key of a tombstone has the last one.
 const ETCD_MAIN: Range<usize> = 0..8;
 const ETCD_SEPARATOR_AT: usize = 8;
@@ -41,19 +37,12 @@ impl Revision {
 
     /// Big endian, so that the tree is in revision order. Revisions are never negative.
     pub(crate) fn to_key(self) -> [u8; REVISION_KEY_BYTES] {
-        debug_assert!(self.main >= 0 && self.sub >= 0, "negative revision {self:?}");
-        let mut key = [0; REVISION_KEY_BYTES];
-        key[KEY_MAIN].copy_from_slice(&self.main.to_be_bytes());
-        key[KEY_SUB].copy_from_slice(&self.sub.to_be_bytes());
-        key
+        self.to_number().to_be_bytes()
     }
 
     /// Decodes a key of the bucket `revisions`; `None` if it is malformed.
     pub(crate) fn from_key(key: &[u8]) -> Option<Revision> {
-        let key: &[u8; REVISION_KEY_BYTES] = key.try_into().ok()?;
-        let main = i64::from_be_bytes(key[KEY_MAIN].try_into().expect("half of sixteen bytes"));
-        let sub = i64::from_be_bytes(key[KEY_SUB].try_into().expect("half of sixteen bytes"));
-        (main >= 0 && sub >= 0).then_some(Revision { main, sub })
+        Revision::from_number(u128::from_be_bytes(key.try_into().ok()?))
     }
 
     /// [`Revision::to_key`] as a number.

@@ -130,7 +130,7 @@ impl<'v> Contents<'v> {
         cursor.seek(&entries.start)?;
         while let Some((leaf, first)) = cursor.leaf() {
             let end = match &entries.end {
-                End::Before(end) => leaf.search(end).unwrap_or_else(|before| before),
+                End::Before(end) => leaf.lower_bound(end),
                 End::Single | End::Unbounded => leaf.len(),
             };
             for index in first..end {

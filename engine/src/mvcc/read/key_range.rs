@@ -43,6 +43,12 @@ impl KeyRange {
         KeyRange { start: key.into(), end: End::Single }
     }
 
+    /// The keys from `start` to before `end`, or without an end.
+    pub(in crate::mvcc) fn between(start: &[u8], end: Option<&[u8]>) -> KeyRange {
+        let end = end.map_or(End::Unbounded, |end| End::Before(Bytes::copy_from_slice(end)));
+        KeyRange { start: Bytes::copy_from_slice(start), end }
+    }
+
     /// All keys.
     pub fn all() -> KeyRange {
         KeyRange { start: Bytes::new(), end: End::Unbounded }

@@ -84,7 +84,7 @@ impl<'v> Contents<'v> {
         while found && let Some((leaf, first)) = cursor.leaf() {
             let end = match &range.end {
                 End::Single => leaf.search(&range.start).map_or(first, |found| found + 1),
-                End::Before(end) => leaf.search(end).unwrap_or_else(|before| before),
+                End::Before(end) => leaf.lower_bound(end),
                 End::Unbounded => leaf.len(),
             };
             cursor.prefetch_next_leaf(Direction::Forward);

@@ -139,13 +139,7 @@ impl<'v> Contents<'v> {
             Some(kv) if kv.key == key && kv.modified == revision.main => kv,
             _ => return Err(malformed_record(revision)),
         };
-        let head = Head {
-            create: kv.create,
-            modified: kv.modified,
-            sub: revision.sub,
-            version: kv.version,
-            lease: kv.lease,
-        };
+        let head = kv.head(revision.sub);
         let found = KeyState { head, stored: Stored::of(record.event(), kv.is_compressed), is_first: false };
         Ok(if record.is_blind() { YoungState::Blind(found) } else { YoungState::Exists(found) })
     }

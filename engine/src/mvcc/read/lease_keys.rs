@@ -120,14 +120,9 @@ fn successor(key: &[u8]) -> Bytes {
 impl Contents<'_> {
     /// The number of keys that are attached to a lease, in O(log n).
     pub fn count_lease_keys(&self, lease: i64) -> Result<u64, Error> {
-        self.count_keys_of_leases(lease, lease)
-    }
-
-    /// The same for the leases from `first` to `last`, which must have the same sign.
-    pub fn count_keys_of_leases(&self, first: i64, last: i64) -> Result<u64, Error> {
         // The entries of a lease begin with its id, which is ordered as an unsigned number.
-        let start = first.to_be_bytes();
-        let next_lease = last.cast_unsigned().checked_add(1).map(u64::to_be_bytes);
+        let start = lease.to_be_bytes();
+        let next_lease = lease.cast_unsigned().checked_add(1).map(u64::to_be_bytes);
         let end = match &next_lease {
             Some(next) => Bound::Excluded(&next[..]),
             None => Bound::Unbounded,

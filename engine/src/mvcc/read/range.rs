@@ -438,7 +438,7 @@ impl<'v> Range<'v> {
         }
 
         let Some((leaf, index)) = self.cursor.leaf() else { return Ok(false) };
-        let first_not_below = |key: &[u8]| leaf.search(key).unwrap_or_else(|before| before);
+        let first_not_below = |key: &[u8]| leaf.lower_bound(key);
         let indexes = match (self.direction, &self.range.end) {
             (Direction::Back, _) => first_not_below(&self.range.start)..index + 1,
             (_, End::Single) => index..leaf.search(&self.range.start).map_or(index, |found| found + 1),

@@ -4,8 +4,9 @@ use std::cell::{LazyCell, RefCell};
 use std::mem;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
+use base::threads::lock;
 use bytes::Bytes;
 
 use super::contents::{Contents, RevisionError};
@@ -294,7 +295,7 @@ impl Reader {
 
     /// Whether any view exists. It is also true until the store is dropped.
     pub fn has_views(&self) -> bool {
-        let Current { original, copies } = &*self.newest.current();
+        let Current { original, copies } = &*lock(&self.newest.current);
         let tree = &original.txn.view;
         copies.iter().chain([original]).any(|published| Arc::strong_count(published) > 1)
             || Arc::strong_count(tree) > copies.len() + 1
@@ -387,7 +388,7 @@ impl NewestPublished {
         {
             return copy;
         }
-        Arc::clone(&self.current().original)
+        Arc::clone(&lock(&self.current).original)
     }
 
     /// The calling thread's own copy. `None` at its first read of this state, which is only remembered.
@@ -404,7 +405,7 @@ impl NewestPublished {
 
     #[cold]
     fn add_copy(&self, last: &mut LastRead) -> Arc<Published> {
-        let Current { original, copies } = &mut *self.current();
+        let Current { original, copies } = &mut *lock(&self.current);
         if copies.len() == copies.capacity() {
             // Their threads have ended, or read other stores.
             copies.retain(|copy| Arc::weak_count(copy) > 0);
@@ -416,7 +417,7 @@ impl NewestPublished {
     }
 
     pub(super) fn set(&self, original: Arc<Published>) {
-        let mut current = self.current();
+        let mut current = lock(&self.current);
         let replaced = mem::replace(&mut *current, Current { original, copies: Vec::new() });
         self.version.fetch_add(1, Ordering::Release);
         // The old state is dropped outside the lock, so that no reader waits for that.
@@ -424,13 +425,9 @@ impl NewestPublished {
         drop(replaced);
     }
 
-    fn current(&self) -> MutexGuard<'_, Current> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     #[cfg(test)]
     pub(super) fn copies(&self) -> usize {
-        self.current().copies.len()
+        lock(&self.current).copies.len()
     }
 }
 

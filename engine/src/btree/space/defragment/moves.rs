@@ -36,7 +36,7 @@ impl Tree {
     pub(super) fn move_slice(&mut self, job: &mut Job, max_pages: usize) -> Result<Defragment, Error> {
         let mut budget = max_pages;
         job.holes.begin_slice(max_pages);
-        while budget > 0 && job.holes.has_budget() {
+        while budget > 0 && job.holes.budget > 0 {
             if let Some(next) = self.wait_for_new_holes(job) {
                 return Ok(next);
             }
@@ -277,10 +277,6 @@ impl HoleFinder {
     /// Sets the budget of a slice that visits or moves up to `max_pages` pages.
     pub(super) fn begin_slice(&mut self, max_pages: usize) {
         self.budget = max_pages.saturating_mul(HOLES_PER_PAGE);
-    }
-
-    pub(super) fn has_budget(&self) -> bool {
-        self.budget > 0
     }
 
     pub(super) fn min_unfit_pages(&self) -> u32 {
