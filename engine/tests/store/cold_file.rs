@@ -142,15 +142,19 @@ fn a_range_of_long_values_in_the_base_needs_few_requests() {
     drop(store);
     for is_descending in [false, true] {
         let view = database.open_uncached(|file| file.with_cache_checks(MEMORY_BYTES)).reader().view();
-        // The first range also reads the index. The others have 13 pages each.
+        // A range has 13 pages. The segments of so small a store have about 25, so it may lie in two.
         let requests = [500, 1000, 1500, 2000].map(|first| {
             let keys = KeyRange::from_etcd(key(first).into(), key(first + 48).into());
+            // This reads the indexes, and the first and the last page.
+            for number in [first, first + 47] {
+                view.get_key_value(&key(number), 0).unwrap().unwrap();
+            }
             let (before, _) = view.device_reads();
             let range = if is_descending { view.range(&keys, 0).descending() } else { view.range(&keys, 0) };
             assert_eq!(range.key_values().map(Result::unwrap).count(), 48);
             view.device_reads().0 - before
         });
-        assert!(requests[1..].iter().all(|count| (2..=5).contains(count)), "{requests:?}");
+        assert!((4..=18).contains(&requests.iter().sum::<u64>()), "{requests:?}");
     }
 }
 
