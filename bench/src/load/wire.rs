@@ -110,10 +110,10 @@ pub(crate) fn range(response: &[u8]) -> Result<Range<'_>, Violation> {
     range_with(response, |_| Ok(()))
 }
 
-/// Also calls `check` for each key.
+/// Also calls `check` with each `KeyValue`. A long list is cheap, because only the first is decoded beyond its key.
 pub(super) fn range_with<'b>(
     response: &'b [u8],
-    mut check: impl FnMut(Kv<'b>) -> Result<(), Violation>,
+    mut check: impl FnMut(&'b [u8]) -> Result<(), Violation>,
 ) -> Result<Range<'b>, Violation> {
     let mut range = Range { is_sorted: true, ..Range::default() };
     let mut fields = Fields(response);
@@ -121,14 +121,15 @@ pub(super) fn range_with<'b>(
         match field {
             (1, Field::Bytes(header)) => range.revision = header_revision(header)?,
             (2, Field::Bytes(kv)) => {
-                let kv = Kv::read(kv)?;
                 check(kv)?;
                 if range.kvs == 0 {
-                    range.first = kv;
+                    range.first = Kv::read(kv)?;
+                    range.last = range.first.key;
                 } else {
-                    range.is_sorted &= range.last < kv.key;
+                    let key = key_of(kv)?;
+                    range.is_sorted &= range.last < key;
+                    range.last = key;
                 }
-                range.last = kv.key;
                 range.kvs += 1;
             }
             (3, Field::Number(more)) => range.more = more != 0,
@@ -137,6 +138,16 @@ pub(super) fn range_with<'b>(
         }
     }
     Ok(range)
+}
+
+fn key_of(kv: &[u8]) -> Result<&[u8], Violation> {
+    let mut fields = Fields(kv);
+    while let Some(field) = fields.next()? {
+        if let (1, Field::Bytes(key)) = field {
+            return Ok(key);
+        }
+    }
+    Ok(&[])
 }
 
 /// A `TxnResponse`.

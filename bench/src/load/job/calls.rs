@@ -149,9 +149,10 @@ fn check_range<'r>(
 ) -> Result<wire::Range<'r>, Violation> {
     let found = |kv: Kv<'r>| Found { key: kv.key, value: kv.value, revision: Some(kv.mod_revision) };
     let (bounds, mut scan) = (job.bounds(operation), Scan::default());
+    let verifies_all = bounds.is_some() && !job.options.keys_only && !job.has_pods;
     let range = wire::range_with(response, |kv| match operation.action {
-        Action::Scan => scan.add(job, operation, found(kv)),
-        _ if bounds.is_some() => job.verify_value(found(kv)),
+        Action::Scan => scan.add(job, operation, found(Kv::read(kv)?)),
+        _ if verifies_all => job.verify_value(found(Kv::read(kv)?)),
         _ => Ok(()),
     })?;
     job.options.check(bounds.unwrap_or((&operation.keys[index], b"")), operation.limit, &range)?;
