@@ -107,7 +107,8 @@ pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {
 /// Each ring takes a descriptor. Further threads read without one.
 const MAX_RINGS: usize = 4;
 
-/// A ring is set up when a thread first needs it.
+/// The rings of io_uring through which the threads of a process load pages of one file. A ring is set up when a thread
+/// first needs it.
 #[derive(Debug, Default)]
 pub(super) struct ReadRings {
     rings: [Mutex<Option<Box<ReadRing>>>; MAX_RINGS],
@@ -145,7 +146,11 @@ impl ReadRings {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt as _;
+
     use super::*;
+    use crate::limits::PAGE_BYTES;
+    use crate::mmap::Map;
 
     #[test]
     fn a_failed_write_back_is_not_taken_for_a_missing_call() {
@@ -156,11 +161,6 @@ mod tests {
             assert_eq!(Errno::from_io_error(&error), Some(errno));
         }
     }
-
-    use std::os::unix::fs::FileExt as _;
-
-    use crate::limits::PAGE_BYTES;
-    use crate::mmap::Map;
 
     #[test]
     fn a_ring_loads_exactly_its_ranges() {

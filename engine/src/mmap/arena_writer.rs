@@ -9,8 +9,7 @@ use base::mutants::fault;
 use base::threads::lock;
 use rustix::mm::MprotectFlags;
 
-use super::arena::AnonymousMap;
-use super::arena::{Accounting, GROUP_SLOTS};
+use super::arena::{Accounting, AnonymousMap, GROUP_SLOTS};
 use super::{Arena, ArenaSlot, PageBytes, PageNumber, SlotRange, WriterPage, aligned_range, prefetch_line};
 use crate::limits::PAGE_BYTES;
 

@@ -2,7 +2,7 @@
 //!
 //! # Prepared lookups
 //!
-//! Lookups in the base that another thread makes for the writer. They are a third of the work of a random put.
+//! Another thread can make the writer's lookups ([`BaseHeads`]). They are a third of the work of a random put.
 //!
 //! If a key has no head in a view, the base has its state. Every later change gives it a head, and that stays until the
 //! sweep may pass the view's revision. Until then the state is still the newest if the writer finds no head either.
@@ -176,7 +176,7 @@ fn has_numbers_of(record: StoredRecord<'_>, head: &Head) -> bool {
         .is_some_and(|event| event.create == head.create && event.version == head.version)
 }
 
-/// This bounds the memory.
+/// This bounds the memory of [`BaseHeads`].
 const MAX_KEYS: usize = 32 << 10;
 
 /// The result of [`View::find_base_heads`]. It never changes the result of a write, and pins no view.

@@ -2,7 +2,7 @@
 //!
 //! # Reading ahead
 //!
-//! Read-ahead for the slices of a defragmentation, and for the memory of later changes.
+//! A [`ReadAhead`] serves the slices of a defragmentation, or the memory of later changes.
 //!
 //! The slices run between requests and visit old pages, which must be read from the device. After
 //! [`Store::require_read_ahead`], a slice that cleans or moves pages only visits what a background thread has read:

@@ -2,7 +2,7 @@
 //!
 //! # Holes
 //!
-//! The search for the *holes*, runs of free pages, into which a defragmentation can move pages.
+//! [`HoleFinder`] searches for the *holes*, runs of free pages, into which a defragmentation can move pages.
 //!
 //! The moves only mark pages as dirty, and a later background write chooses their places. So this is a forecast on a
 //! copy of the freelist, which tells whether a move is worth it.
