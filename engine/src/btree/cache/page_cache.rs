@@ -105,7 +105,8 @@ pub(in crate::btree) struct DeviceReads {
     checks: AtomicU32,
     /// The callers of [`Pager::in_parallel`] that are waiting.
     readers: AtomicUsize,
-    /// The first pages of recent reads, by hash. A page that is being read is still missing, but must count once.
+    /// The first pages of recent reads, and the last of a read-ahead, by hash.
+    /// A page that is being read is still missing, but must count once.
     recent: [AtomicU32; RECENT_READS],
 }
 
@@ -332,6 +333,8 @@ impl Pager {
     pub(in crate::btree) fn start_read_if_missing(&self, range: PageRange, mode: ReadMode) {
         if self.is_missing_in(range, mode) {
             self.start_reads(&mut vec![range], mode);
+            // A descending reader comes to the last page first, while it is still being read.
+            self.reads.add_recent(range.first + range.pages.saturating_sub(1));
         }
     }
 
