@@ -191,7 +191,7 @@ impl<'r> Conclusion<'r> {
         match self {
             Conclusion::Honest => "honest: all acknowledged writes are present".to_owned(),
             Conclusion::Lies => {
-                let count = |kind| verdict.findings.iter().filter(|finding| finding.kind == kind).count();
+                let count = |kind| verdict.count(kind);
                 let kinds = [Kind::Lost, Kind::Torn, Kind::Reordered, Kind::Returned, Kind::Unreadable];
                 let found = kinds.into_iter().filter(|kind| count(*kind) > 0);
                 let counted: Vec<_> = found.map(|kind| format!("{} {}", count(kind), kind_name(kind))).collect();

@@ -57,6 +57,14 @@ pub(crate) struct Verdict {
     pub(crate) findings: Vec<Finding>,
 }
 
+impl Verdict {
+    /// The writes with a finding of this kind. A write in place has a finding for each of its ranges.
+    pub(crate) fn count(&self, kind: Kind) -> usize {
+        let findings = self.findings.iter().filter(|finding| finding.kind == kind);
+        BTreeSet::from_iter(findings.map(|finding| (&finding.lane, finding.sequence))).len()
+    }
+}
+
 /// The last acknowledged write to a byte range.
 struct Expected {
     range: BlockRange,
@@ -98,8 +106,10 @@ pub(crate) fn verify(run_dir: &Path, recorded: &RecordedRun) -> Result<Verdict> 
     let mut observed = Vec::new();
     for (lane, record) in plan.lanes.iter().zip(&recorded.lanes) {
         verdict.acknowledged += record.last;
-        for expected in expected(lane, plan.seed, record.last) {
-            verdict.looked_at += u64::from(expected.sequence > 0);
+        let ranges = expected(lane, plan.seed, record.last);
+        let writes = ranges.iter().map(|range| range.sequence).filter(|sequence| *sequence > 0);
+        verdict.looked_at += BTreeSet::from_iter(writes).len() as u64;
+        for expected in ranges {
             observed.push((lane, read_range(run_dir, lane, run.id, expected)?));
         }
         find_reappeared(run_dir, lane, record, &mut verdict.findings)?;
@@ -366,6 +376,7 @@ pub(crate) fn seconds(micros: u64) -> String {
 mod tests {
     use super::*;
     use crate::honesty::cut::plan::MIN_SIZE;
+    use crate::honesty::cut::protocol::Run;
 
     /// The fdatasync lane with this pattern. Its blocks of 2,560 bytes are not whole pages.
     fn lane(pattern: Pattern) -> Lane {
@@ -402,6 +413,22 @@ mod tests {
             assert_eq!(found(lane, Content::Nothing, true), Some(Kind::Lost));
             assert_eq!(found(lane, Content::Unreadable, false), Some(Kind::Unreadable));
         }
+    }
+
+    #[test]
+    fn a_write_of_several_ranges_counts_once() {
+        let lane = lane(Pattern::InPlace);
+        let last = (1..).find(|sequence| lane.write(SEED, *sequence).len() > 1).unwrap();
+        let mut lanes = vec![LaneRecord::default(); Plan::new(SEED, MIN_SIZE).unwrap().lanes.len()];
+        lanes[lane.number as usize].last = last;
+        let (host, dir) = Default::default();
+        let run = Run { id: 1, seed: SEED, size: MIN_SIZE, begun: 0, lanes: lanes.len() as u32, host, dir };
+        let empty = tempfile::tempdir().unwrap();
+        let mut verdict = verify(empty.path(), &RecordedRun { run, lanes, ended: false, number: 0 }).unwrap();
+        assert_eq!((verdict.acknowledged, verdict.looked_at), (last, last));
+        verdict.findings.retain(|finding| finding.sequence == last);
+        assert!(verdict.findings.len() > 1);
+        assert_eq!(verdict.count(Kind::Lost), 1);
     }
 
     #[test]
