@@ -39,9 +39,11 @@ impl Compared for Document {
 
     fn unreliability(&self) -> Option<&'static str> {
         let check = self.check.as_ref();
+        let loses_writes =
+            self.missing_journal.is_some() || check.is_some_and(|check| check.lost_writes.is_some());
         let reasons = [
             (self.quick, "is a quick run"),
-            (check.is_some_and(|check| check.lost_writes.is_some()), "can lose acknowledged writes"),
+            (loses_writes, "can lose acknowledged writes"),
             (check.is_some_and(|check| check.syncs_doubted), "may drop its syncs"),
             (
                 self.endurance.iter().any(|results| results.write_doubt.is_some()),

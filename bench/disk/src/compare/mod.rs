@@ -143,6 +143,14 @@ mod tests {
     }
 
     #[test]
+    fn a_partial_run_without_a_journal_is_not_ranked() {
+        let mut disk = Disk { name: "a".to_owned(), report: Document::new(Path::new("/a"), false) };
+        assert_eq!(disk.unranked(), None);
+        disk.report.missing_journal = Some("It has no journal.".to_owned());
+        assert_eq!(disk.unranked().unwrap(), "a can lose acknowledged writes, so it is not ranked.");
+    }
+
+    #[test]
     fn column_names_are_unique() {
         let files = ["a/nvme.json", "b/nvme.json", "ebs.json"].map(PathBuf::from);
         assert_eq!(names(&files), ["a/nvme.json", "b/nvme.json", "ebs"]);
