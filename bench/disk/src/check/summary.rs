@@ -356,11 +356,11 @@ mod tests {
         Span { from, to: from + ms / 1e3, paused: 0.0, bytes: 300 }
     }
 
-    /// Each turn has 50 writes, a second apart, with a constant latency in milliseconds.
     fn summarize(burst: &Burst, turns: &[Vec<Turn>; 2], credit_ended: bool) -> Measurement {
         super::summarize(burst, turns, Measurement { credit_ended, ..Measurement::default() })
     }
 
+    /// Each turn has 50 writes, a second apart, with a constant latency in milliseconds.
     fn turns(latencies: [f64; 4]) -> [Vec<Turn>; 2] {
         [0, 50].map(|offset| {
             let turn = |(round, ms)| {
