@@ -604,7 +604,7 @@ mod tests {
             ),
             (
                 "--listen-metrics-urls https://127.0.0.1:1",
-                "TLS key/cert (--cert-file, --key-file) must be provided for metrics url https://127.0.0.1:1 with HTTPS scheme",
+                "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url https://127.0.0.1:1",
             ),
             (
                 "--advertise-client-urls https://h:1 --listen-client-urls unixs:///s --cert-file c",

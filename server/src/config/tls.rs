@@ -71,11 +71,12 @@ impl Tls {
         let tls = Tls::from_flags(flags, &CLIENT, data, urls)?;
         if let (Some(url), true) = (first_secure(urls), tls.is_empty()) {
             let is_for_clients = clients.listeners.contains(url) || clients.http_listeners.contains(url);
-            let kind = if is_for_clients { "client" } else { "metrics" };
-            return reject(format!(
-                "TLS key/cert (--cert-file, --key-file) must be provided for {kind} url {} with HTTPS scheme",
-                url.url
-            ));
+            let (url, missing) = (&url.url, "TLS key/cert (--cert-file, --key-file) must be provided");
+            return reject(if is_for_clients {
+                format!("{missing} for client url {url} with HTTPS scheme")
+            } else {
+                format!("client {missing} for metrics secure url {url}")
+            });
         }
         // A CA may be meant for the metrics alone, but a demand for the certificates of clients is not.
         let of_clients = [&clients.listeners[..], &clients.http_listeners].concat();
