@@ -10,6 +10,7 @@ use api::etcdserverpb::{
     TxnRequest, request_op,
 };
 use bytes::Bytes;
+use engine::KeyRange;
 use features::limiter::Read;
 use net::front::grpc::{self, Call, Outcome, Status, Timeout};
 use prost::Message;
@@ -107,6 +108,10 @@ pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<T
         match keys_at_lost_revisions(member, &request) {
             Ok(keys) if keys.is_empty() => {}
             Ok(keys) => {
+                // A write that a limit rejects must change nothing.
+                if let Err(status) = member.check_write(&call, &caller, &request) {
+                    return status.into();
+                }
                 return retry_after(member, &call, bytes, Attempt::Last, |member| rewrite(member, keys));
             }
             Err(error) => return member.status_of(error).into(),
@@ -142,18 +147,25 @@ fn keys_at_lost_revisions(member: &Member, request: &Txn) -> Result<Vec<(Bytes, 
     for compare in request.parts().iter().flat_map(|part| &part.compare) {
         let Some(TargetUnion::ModRevision(expected @ 1..)) = compare.target_union else { continue };
         let view = member.reader().view();
-        if view.revision() >= MIN_REVISION_AFTER_SKIP
-            && is_lost(view.contents(), expected)?
-            && let Some(item) = view.get(&compare.key, 0)?
+        if view.revision() < MIN_REVISION_AFTER_SKIP || !is_lost(view.contents(), expected)? {
+            continue;
+        }
+        // A range equals a revision only if its first key does.
+        let range = KeyRange::from_etcd(compare.key.clone(), compare.range_end.clone());
+        let mut items = view.contents().range(&range, view.revision()).heads_only().with_record_limit(1);
+        if let Some(item) = items.try_next()?
             && is_lost(view.contents(), item.head.modified)?
         {
-            keys.push((compare.key.clone(), item.head.modified));
+            keys.push((Bytes::copy_from_slice(item.key), item.head.modified));
         }
     }
     Ok(keys)
 }
 
 /// Gives each key a revision that no other history has, unless it has changed meanwhile. Its value and lease stay.
+///
+/// The member proposes that itself, because the caller may only be allowed to read the key. An alarm rejects it like
+/// any put, and the caller gets that error.
 async fn rewrite(member: Arc<Member>, keys: Vec<(Bytes, i64)>) -> Result<(), Status> {
     for (key, revision) in keys {
         let compare = Compare {

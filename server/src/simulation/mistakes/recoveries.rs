@@ -491,11 +491,26 @@ mod tests {
 
     #[test]
     fn a_compare_with_the_revision_of_an_uncommitted_write_fails_and_can_be_repeated() {
+        check_compare_fails_once(|key| (key.to_vec(), Vec::new()));
+    }
+
+    #[test]
+    fn a_compare_of_a_range_with_the_revision_of_an_uncommitted_write_fails_too() {
+        check_compare_fails_once(|key| {
+            let (last, prefix) = key.split_last().unwrap();
+            ([prefix, &[last - 1, u8::MAX]].concat(), [key, &[0]].concat())
+        });
+    }
+
+    /// `range_of` returns the compare's key and range end.
+    fn check_compare_fails_once(range_of: fn(&[u8]) -> (Vec<u8>, Vec<u8>)) {
         let (mut site, machine, key) = forced_with_uncommitted_put();
+        let (start, end) = range_of(key.as_bytes());
         for expected in ["value", "new"] {
             let compare = Compare {
                 target: CompareTarget::Mod as i32,
-                key: key.clone().into(),
+                key: start.clone().into(),
+                range_end: end.clone().into(),
                 target_union: Some(TargetUnion::ModRevision(stored(&site, machine, &key).0)),
                 ..Compare::default()
             };
