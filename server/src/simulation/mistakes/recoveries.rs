@@ -503,7 +503,7 @@ mod tests {
     }
 
     /// `range_of` returns the compare's key and range end.
-    fn check_compare_fails_once(range_of: fn(&[u8]) -> (Vec<u8>, Vec<u8>)) {
+    fn check_compare_fails_once(range_of: impl Fn(&[u8]) -> (Vec<u8>, Vec<u8>)) {
         let (mut site, machine, key) = forced_with_uncommitted_put();
         let (start, end) = range_of(key.as_bytes());
         for expected in ["value", "new"] {
