@@ -72,7 +72,9 @@ async fn beside_etcd_a_bumped_revision_leaves_hashes_equal() -> Result<()> {
             .arg(&file)
             .output()?;
         ensure!(saved.status.success(), "{saved:?}");
-        let [theirs, ours] = tools.map(|tool| Command::for_test(tool).arg("hashkv").arg(&file).output());
+        // etcd's tool writes to the file, whose checksum ours would then reject.
+        let [ours, theirs] =
+            [tools[1], tools[0]].map(|tool| Command::for_test(tool).arg("hashkv").arg(&file).output());
         assert_eq!(String::from_utf8(ours?.stdout)?, String::from_utf8(theirs?.stdout)?);
         restore(
             &mut cluster,
