@@ -77,6 +77,9 @@ impl Runs {
     }
 
     fn headline(&self) -> String {
+        if self.documents.iter().any(|document| document.load.name != self.documents[0].load.name) {
+            return "the runs have different loads".to_owned();
+        }
         page::conclusion(&self.servers).unwrap_or_else(|| "too few runs have results".to_owned())
     }
 

@@ -157,6 +157,13 @@ fn shows_runs_side_by_side_with_ratios() {
 }
 
 #[test]
+fn names_no_winner_of_different_loads() {
+    let dir = memory_dir();
+    let shown = text(&two_runs(dir.path(), |run| run["load"]["name"] = json!("put"), &[]).stdout);
+    assert!(shown.ends_with("the runs have different loads\n"), "{shown}");
+}
+
+#[test]
 fn says_why_two_runs_are_not_comparable() {
     let dir = memory_dir();
     let change = |run: &mut Value| {

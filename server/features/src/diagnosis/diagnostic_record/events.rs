@@ -164,7 +164,7 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         "warning" | "error" if log_code == LogCode::Routine => return None,
         "warning" | "error" => {
             let line = match text.as_str() {
-                "" => format!("a line at {caller}, which only root may read"),
+                "" => format!("a line at {caller} (only root may read it)"),
                 text => format!("\"{text}\""),
             };
             let rank = if log_code == LogCode::SlowRequest { Rank::Context } else { Rank::Complaint };
