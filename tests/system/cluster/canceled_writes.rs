@@ -278,6 +278,16 @@ async fn no_route_lets_a_canceled_write_be_applied() -> Result<()> {
     }
 
     cluster[leader].pause()?;
+    // On a busy machine, some threads run on for a moment after the signal.
+    let threads = format!("/proc/{}/task", cluster[leader].pid().context("the leader runs")?);
+    eventually("the leader has stopped", async || {
+        for thread in std::fs::read_dir(&threads)? {
+            let status = std::fs::read_to_string(thread?.path().join("status"))?;
+            ensure!(status.contains("State:\tT"), "{status}");
+        }
+        Ok(())
+    })
+    .await?;
     let mut calls = Vec::new();
     for case in cases.iter().filter(|case| case.ending == Ending::Deadline) {
         calls.push((*case, case.send(address_of(case.route)).await?));
