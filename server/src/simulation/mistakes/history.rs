@@ -193,3 +193,23 @@ impl Site {
         self.run_for(3 * ELECTION);
     }
 }
+
+#[test]
+fn the_copy_of_a_sole_member_is_another_cluster() {
+    let mut site = Site::new(1);
+    site.run_for(4 * ELECTION);
+    (1..MACHINES).for_each(|machine| site.kill(machine, 100 * ELECTION));
+    assert!(site.force(0));
+    site.forget_deleted_writes();
+    site.run_for(4 * ELECTION);
+
+    site.kill(1, 0);
+    let copy = site.volumes.back_up(&site.machines[0].data_dir, 1);
+    site.volumes.restore(&copy, &site.machines[1].data_dir);
+    site.forget_deleted_writes();
+    site.start(1);
+    site.run_for(4 * ELECTION);
+    site.read(1);
+    site.settle();
+    assert!(site.world.counts.contains_key("reads at a sole member's copy"), "{:?}", site.world.counts);
+}

@@ -147,13 +147,3 @@ fn planted_faults_are_found() {
         assert_eq!(run(seed, None).err(), None, "it fails without the fault");
     }
 }
-
-mod long {
-    use super::*;
-
-    #[test]
-    #[ignore = "long: run by .ci/run long"]
-    fn the_copy_of_a_sole_member_is_another_cluster() {
-        assert!(run(108, None).unwrap().contains_key("reads at a sole member's copy"));
-    }
-}
