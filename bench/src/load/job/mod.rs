@@ -203,7 +203,7 @@ pub struct Found<'a> {
     pub key: &'a [u8],
     /// Its value.
     pub value: &'a [u8],
-    /// That of its last write, if the target has revisions.
+    /// That of its last write, or of the view that has it. `None` if the target has no revisions.
     pub revision: Option<i64>,
 }
 

@@ -1,6 +1,6 @@
 //! Executes a job's operations on an embedded store.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::{Bound, ControlFlow};
 
 use graven::{Batch, Entry, KeyRange};
@@ -38,8 +38,13 @@ pub trait Store: Sync {
     fn close(self: Box<Self>) -> Result<()>;
 }
 
+/// One in this many gets asks for the key's own revision. Beyond the memory that can cost a second read of the device,
+/// which a program's `get` does not pay. The others check the revision of their view.
+const GETS_PER_ENTRY: u32 = 16;
+
 thread_local! {
     static BATCH: RefCell<Batch> = RefCell::default();
+    static GETS: Cell<u32> = const { Cell::new(0) };
 }
 
 impl Store for graven::Store {
@@ -58,7 +63,13 @@ impl Store for graven::Store {
     fn read(&self, keys: &[Vec<u8>], visit: &mut dyn FnMut(Option<Found<'_>>)) -> Result<()> {
         let view = self.view().map_err(failed)?;
         if let [key] = keys {
-            visit(view.entry(key).map_err(failed)?.map(found));
+            GETS.set((GETS.get() + 1) % GETS_PER_ENTRY);
+            visit(if GETS.get() == 0 {
+                view.entry(key).map_err(failed)?.map(found)
+            } else {
+                let revision = Some(view.revision());
+                view.get(key).map_err(failed)?.map(|value| Found { key, value, revision })
+            });
             return Ok(());
         }
         for (key, value) in keys.iter().zip(view.get_many(keys).map_err(failed)?) {
@@ -235,5 +246,10 @@ mod tests {
         calls(&store, &job, 1).unwrap();
         assert_eq!(calls(&store, &reads, 3), Ok(()));
         assert!(calls(&stale, &reads, 3).unwrap_err().contains("older than a write"));
+
+        // Now only the key's own revision shows it. Each of the three keys is asked for that once.
+        stale.put("other", "").unwrap();
+        let error = calls(&stale, &reads, 3 * GETS_PER_ENTRY as usize).unwrap_err();
+        assert!(error.contains("older than a write"));
     }
 }
