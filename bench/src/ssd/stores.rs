@@ -19,6 +19,7 @@ use crate::load::job::store::{StoreCaller, failed, wrong_data};
 use crate::load::job::{Action, Job, TRACKED_KEYS};
 use crate::load::{Distribution, KeyFormat, Keys, Lengths};
 use crate::measure::{BLOCK, Error, Result, ScratchDir, printable};
+use crate::runner::counters::Counters;
 use crate::runner::{Call, Callers, Measured, Schedule};
 
 /// The default history is so long that a short measurement would never compact.
@@ -34,6 +35,8 @@ const MIN_CHANGES_BYTES: u64 = 4 << 20;
 const BATCH_SECONDS: f64 = 0.004;
 /// The preload's share of the time for aging.
 const PRELOAD_SHARE: f64 = 0.3;
+/// A store gets this much however long that takes. Opening maps about 128 KiB of it, which cannot be evicted.
+const MIN_PRELOAD_BYTES: u64 = 2 << 20;
 /// The shares of the time of the commits: for trying one shape, and for the warm-up of the result.
 const STEP_SHARE: f64 = 0.06;
 const WARM_UP_SHARE: f64 = 0.12;
@@ -45,6 +48,8 @@ const ROUND_DIVISOR: u64 = 16;
 const MIN_CALLS_PER_THREAD: u64 = 2;
 /// The device must deliver this share of the bytes that the keys need.
 const MIN_DEVICE_SHARE: f64 = 0.75;
+/// Fewer keys than this do not show a cache, because they may be those that opening has mapped.
+const MIN_CACHED_KEYS: f64 = 64.0;
 const MAX_DEPTH: usize = 256;
 /// The commits beside the reads.
 const WRITERS: Shape = Shape { stores: 1, threads_per_store: 16, batch: 1 };
@@ -178,10 +183,14 @@ impl Stores {
             shape.batch /= 2;
         }
         let batch = shape.batch;
-        let mut callers =
-            self.callers(session, shape.threads(), |job| Job { batch, ..job.preload(max_keys, 0) });
-        session.runner.run(&mut callers, session.schedule(time.mul_f64(PRELOAD_SHARE)))?;
-        drop(callers);
+        let min_keys = max_keys.min(MIN_PRELOAD_BYTES.div_ceil(record_bytes(self.value_bytes)));
+        for (keys, schedule) in
+            [(min_keys, Schedule::UNBOUNDED), (max_keys, session.schedule(time.mul_f64(PRELOAD_SHARE)))]
+        {
+            let mut callers =
+                self.callers(session, shape.threads(), |job| Job { batch, ..job.preload(keys, 0) });
+            session.runner.run(&mut callers, schedule)?;
+        }
         self.jobs.iter_mut().for_each(|job| job.keys = keys(job.records.inserted()));
 
         let keys = self.jobs.iter().map(|job| job.records.inserted()).sum::<u64>();
@@ -295,10 +304,7 @@ impl Stores {
                 let step = (end.saturating_duration_since(Instant::now()) / steps_left).max(min_step);
                 steps_left -= 1;
                 let measured = self.read(session, readers, written.as_ref(), step)?;
-                let total = measured.total();
-                let needed = total.keys * self.value_bytes.max(BLOCK as u64) as f64;
-                // Without counters, the caller remarks that the source is not certain.
-                if total.device.is_some() && total.read_bytes < MIN_DEVICE_SHARE * needed {
+                if self.was_cached(&measured.total()) {
                     session.rows.truncate(first_row);
                     return Ok(false);
                 }
@@ -316,6 +322,12 @@ impl Stores {
         written.map_or(Ok(()), |written| written.remove(session)).map(|()| true)
     }
 
+    /// False if the device has no counters. The report then remarks that the source is not certain.
+    fn was_cached(&self, reads: &Counters) -> bool {
+        let needed = reads.keys * self.value_bytes.max(BLOCK as u64) as f64;
+        reads.device.is_some() && reads.read_bytes < MIN_DEVICE_SHARE * needed
+    }
+
     fn round_calls(&self, readers: Readers) -> u64 {
         let keys: u64 = self.jobs.iter().take(readers.threads).map(|job| job.records.inserted()).sum();
         let key_bytes = record_bytes(self.value_bytes).max(BLOCK as u64);
@@ -330,15 +342,13 @@ impl Stores {
         written: Option<&Stores>,
         time: Duration,
     ) -> Result<Measured> {
-        let (end, mut measured) = (Instant::now() + time, Measured::default());
+        let (end, mut measured, mut needs_round) = (Instant::now() + time, Measured::default(), true);
         let reads =
             |job: &Job| Job { shares: Job::only(Action::Read), batch: readers.keys_per_call, ..job.clone() };
         let max_written = session.runner.machine.written_bytes() + session.schedule(time).written_bytes;
         let allowance =
             |session: &Session<'_>| max_written.saturating_sub(session.runner.machine.written_bytes());
-        while measured.series.is_empty()
-            || (Instant::now() < end && (written.is_none() || allowance(session) > 0))
-        {
+        while needs_round || (Instant::now() < end && (written.is_none() || allowance(session) > 0)) {
             self.open_uncached()?;
             let mut callers = Callers { stages: None, ..self.callers(session, readers.threads, reads) };
             if let Some(written) = written {
@@ -349,6 +359,8 @@ impl Stores {
             schedule.calls = self.round_calls(readers).max(1);
             schedule.written_bytes = written.map_or(u64::MAX, |_| allowance(session));
             measured.add(session.runner.run(&mut callers, schedule)?);
+            let total = measured.total();
+            needs_round = total.keys < MIN_CACHED_KEYS && self.was_cached(&total);
         }
         Ok(measured)
     }
@@ -392,6 +404,25 @@ mod tests {
         let readers = Readers { threads: 1, keys_per_call: 1 };
         // Without the allowance, this would take a week.
         let measured = stores.read(&mut session, readers, Some(&written), plan.time).unwrap();
-        assert!((1.0..=stores.round_calls(readers).max(1) as f64).contains(&measured.total().calls));
+        let calls = MIN_CACHED_KEYS + stores.round_calls(readers) as f64;
+        assert!((1.0..=calls).contains(&measured.total().calls));
+    }
+
+    #[test]
+    fn the_shortest_reads_of_the_smallest_store_come_from_the_device() {
+        let dir = tempfile::tempdir().unwrap();
+        let plan = plan("--stores 1 --space 64MiB --write 1TiB", 1 << 30).unwrap();
+        let mut session = Session::new(&plan, Runner::new(dir.path(), true).unwrap());
+        let mut stores =
+            Stores::create(&mut session, "stores", 64 << 10, 1, Duration::ZERO).unwrap().unwrap();
+        assert_eq!(stores.age(&mut session, Duration::ZERO).unwrap().keys.min(32), 32);
+        for _ in 0..50 {
+            let readers = Readers { threads: 1, keys_per_call: 1 };
+            let total = stores.read(&mut session, readers, None, Duration::ZERO).unwrap().total();
+            if total.device.is_none() {
+                return harness::test_size::skip("TMPDIR is on no block device");
+            }
+            assert!(!stores.was_cached(&total), "{total:?}");
+        }
     }
 }
