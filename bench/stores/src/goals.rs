@@ -60,7 +60,7 @@ impl Case {
             Case::Ttl => ("puts with their own TTLs", put_with_ttls(dir, keys)?),
             Case::Reader => {
                 let reader = Options::new().shared(true).read_only(true).open(dir)?;
-                ("gets of another process", get(&reader, keys)?)
+                ("gets of another process", get(dir, &reader, keys)?)
             }
         };
         Ok(cost.row(title, keys))
@@ -94,7 +94,7 @@ impl Case {
             Case::Reader => {
                 let writer = Options::new().shared(true).open(dir)?;
                 put_in_one_transaction(&writer, keys)?;
-                println!("{}", get(&writer, keys)?.row("gets of the writer", keys));
+                println!("{}", get(dir, &writer, keys)?.row("gets of the writer", keys));
                 Ok(Some(writer))
             }
         }
@@ -104,7 +104,7 @@ impl Case {
 /// Other writes wait for a large transaction by design, so none is measured.
 fn transaction(dir: &Path, keys: u64) -> Result<Cost> {
     let store = Options::new().memory_bytes(256 << 20).open(dir)?;
-    let cost = Cost::of(|| put_in_one_transaction(&store, keys))?;
+    let cost = Cost::of(dir, || put_in_one_transaction(&store, keys))?;
     ensure!(store.view()?.count(..)? == keys, "keys are missing");
     Ok(cost)
 }
@@ -116,7 +116,7 @@ fn put_in_one_transaction(store: &Store, keys: u64) -> Result<()> {
 
 fn load(dir: &Path, keys: u64) -> Result<Cost> {
     let store = Options::new().memory_bytes(16 << 20).open(dir)?;
-    let cost = Cost::beside_a_writer(&store, || {
+    let cost = Cost::beside_a_writer(dir, &store, || {
         let mut loader = store.loader();
         for number in 0..keys {
             let hash = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -131,7 +131,7 @@ fn load(dir: &Path, keys: u64) -> Result<Cost> {
 
 fn clear(dir: &Path, keys: u64) -> Result<Cost> {
     let store = Options::new().memory_bytes(16 << 20).open(dir)?;
-    Cost::beside_a_writer(&store, || {
+    Cost::beside_a_writer(dir, &store, || {
         let deleted = store.keyspace(KEYSPACE)?.clear()?;
         ensure!(deleted == keys, "{deleted} keys were deleted");
         Ok(())
@@ -141,7 +141,7 @@ fn clear(dir: &Path, keys: u64) -> Result<Cost> {
 /// The low limit leaves the memory of the leases as the main part.
 fn put_with_ttls(dir: &Path, keys: u64) -> Result<Cost> {
     let store = Options::new().memory_bytes(16 << 20).sync_writes(false).open(dir)?;
-    Cost::beside_a_writer(&store, || {
+    Cost::beside_a_writer(dir, &store, || {
         for number in 0..keys {
             let (key, value) = data::small_pair(number);
             store.put_with_ttl(key, value, HOUR + Duration::from_secs(number % HOUR.as_secs()))?;
@@ -151,7 +151,7 @@ fn put_with_ttls(dir: &Path, keys: u64) -> Result<Cost> {
 }
 
 /// Measures as many random gets as there are keys, after as many that fill the caches.
-fn get(store: &Store, keys: u64) -> Result<Cost> {
+fn get(dir: &Path, store: &Store, keys: u64) -> Result<Cost> {
     let get_random_keys = |seed| {
         for number in data::random_numbers(seed, keys).take(keys as usize) {
             store.get(Dataset::Random.default_data().key(number))?.context("a key is missing")?;
@@ -159,7 +159,7 @@ fn get(store: &Store, keys: u64) -> Result<Cost> {
         Ok(())
     };
     get_random_keys(0)?;
-    Cost::of(|| get_random_keys(1))
+    Cost::of(dir, || get_random_keys(1))
 }
 
 /// One line of the table: what an operation has used, and how long another writer has waited.
@@ -169,20 +169,20 @@ struct Cost {
 }
 
 impl Cost {
-    fn of(operation: impl FnOnce() -> Result<()>) -> Result<Cost> {
-        let ((), usage) = Usage::of(operation)?;
+    fn of(dir: &Path, operation: impl FnOnce() -> Result<()>) -> Result<Cost> {
+        let ((), usage) = Usage::of(dir, operation)?;
         Ok(Cost { usage, longest_other_put: None })
     }
 
     /// Another thread puts one key again and again, and its bytes count too. The key is deleted afterward.
-    fn beside_a_writer(store: &Store, operation: impl FnOnce() -> Result<()>) -> Result<Cost> {
+    fn beside_a_writer(dir: &Path, store: &Store, operation: impl FnOnce() -> Result<()>) -> Result<Cost> {
         let mut longest = Duration::ZERO;
         let put = || {
             let (_, time) = timed(|| Ok(store.put(OTHER_KEY, "")?))?;
             longest = longest.max(time);
             Ok(())
         };
-        let cost = repeat_during(PUT_INTERVAL, put, || Cost::of(operation))?;
+        let cost = repeat_during(PUT_INTERVAL, put, || Cost::of(dir, operation))?;
         store.delete(OTHER_KEY)?;
         Ok(Cost { longest_other_put: Some(longest), ..cost })
     }

@@ -136,7 +136,7 @@ impl Turn {
             self.warm_up(workload, &*store)?;
         }
 
-        let ((outcome, _open_store), usage) = Usage::with_device(&self.path, || {
+        let ((outcome, _open_store), usage) = Usage::of(&self.path, || {
             let mut run = || with_steal_percent(|| workload.run(&mut *store));
             let sample_size = || {
                 let peak = figures.entry(Figure::SizePeak).or_default();
@@ -183,7 +183,7 @@ impl Turn {
     fn measure_opening(&self, workload: Workload, settings: Settings) -> Result<Report> {
         let Workload { data, keys, .. } = workload;
         let open = || with_steal_percent(|| timed(|| self.kind.open(&self.path, settings)));
-        let (((store, time), steal_percent), usage) = Usage::with_device(&self.path, open)?;
+        let (((store, time), steal_percent), usage) = Usage::of(&self.path, open)?;
 
         check_new_keys(workload, &*store, 1).context("the last commit before the kill is lost")?;
         store.delete_all(&data.pairs(keys..keys + 1))?;

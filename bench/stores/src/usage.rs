@@ -28,7 +28,9 @@ pub struct Usage {
 }
 
 impl Usage {
-    pub fn of<T>(operation: impl FnOnce() -> Result<T>) -> Result<(T, Usage)> {
+    /// Counts the bytes of the whole block device of `path`, if it has one. The counter of a process is too high for
+    /// small writes: it counts the whole folio, which may have 2 MiB.
+    pub fn of<T>(path: &Path, operation: impl FnOnce() -> Result<T>) -> Result<(T, Usage)> {
         let (mut anonymous_kib, mut resident_kib) = (0, 0);
         let sample = || {
             let status =
@@ -37,31 +39,20 @@ impl Usage {
             resident_kib = resident_kib.max(status.vmrss.context("/proc has no VmRSS")?);
             Ok(())
         };
-        let counters = || host::read::<Io>("/proc/self/io").context("cannot read /proc/self/io");
+        let own_bytes = || host::read::<Io>("/proc/self/io").map(|io| (io.read_bytes, io.write_bytes));
+        let counters = || device_bytes(path).or_else(own_bytes).context("cannot read /proc/self/io");
         let cpu_time = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
-        let (before, cpu_before) = (counters()?, cpu_time()?);
+        let ((read_before, written_before), cpu_before) = (counters()?, cpu_time()?);
         let (value, time) = repeat_during(SAMPLE_INTERVAL, sample, || timed(operation))?;
-        let after = counters()?;
+        let (read, written) = counters()?;
         let usage = Usage {
             time,
             cpu_time: cpu_time()? - cpu_before,
             anonymous_bytes: anonymous_kib << 10,
             resident_bytes: resident_kib << 10,
-            written_bytes: after.write_bytes - before.write_bytes,
-            read_bytes: after.read_bytes - before.read_bytes,
+            written_bytes: written - written_before,
+            read_bytes: read - read_before,
         };
-        Ok((value, usage))
-    }
-
-    /// Like `of`, but counts the bytes of the whole block device of `path`, if it has one. The counter of a process is
-    /// too high for small writes: it counts the whole folio, which may have 2 MiB.
-    pub fn with_device<T>(path: &Path, operation: impl FnOnce() -> Result<T>) -> Result<(T, Usage)> {
-        let before = device_bytes(path);
-        let (value, mut usage) = Usage::of(operation)?;
-        if let Some(((read_before, written_before), (read, written))) = before.zip(device_bytes(path)) {
-            usage.read_bytes = read - read_before;
-            usage.written_bytes = written - written_before;
-        }
         Ok((value, usage))
     }
 }
