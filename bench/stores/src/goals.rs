@@ -39,7 +39,9 @@ pub enum Case {
 /// Prints a Markdown table. Without `keys`, each case has its own size.
 pub fn print(parent: &Path, cases: &[Case], keys: Option<u64>) -> Result<()> {
     fs::create_dir_all(parent)?;
-    println!("| | keys | s | ns a key | anonymous MiB | MB written | another writer's longest put, ms |");
+    println!(
+        "| | keys | s | ns a key | anonymous MiB | device's MB written | another writer's longest put, ms |"
+    );
     println!("|---|{}", "---:|".repeat(6));
     for &case in cases {
         let (dir, keys) = (tempfile::tempdir_in(parent)?, keys.unwrap_or(case.default_keys()));
