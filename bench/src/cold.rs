@@ -1,6 +1,5 @@
 //! `graven-bench cold`: loads on more data than the server's memory, each beside a client of one cached key.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
@@ -17,6 +16,7 @@ use crate::error::{Error, Result};
 use crate::load::job::values::Values;
 use crate::load::wire;
 use crate::measure::{Latencies, Stop, Table, median, parse_duration, print_line, units};
+use crate::runner::Runner;
 
 const PREFIX: &str = "graven-bench/cold/";
 const HOT_KEY: &str = "graven-bench/hot";
@@ -141,24 +141,20 @@ struct ColdCalls<'a> {
 impl ColdCalls<'_> {
     /// Returns the keys per second, and the p99 of the hot get and put in microseconds.
     fn measure(&mut self, load: Load, client: &mut Client, target: &Target, stop: &Stop) -> Result<[f64; 3]> {
-        let (started, has_ended) = (Instant::now(), &AtomicBool::new(false));
+        let (runner, started) = (&Runner::endless(stop), Instant::now());
         (self.load, self.end, self.keys) = (load, started + self.arguments.duration, 0);
-        std::thread::scope(|scope| {
-            let hot = [Method::Range, Method::Put].map(|method| {
-                scope.spawn(move || -> Result<f64> {
-                    let mut calls = HotCalls { method, has_ended, due: started, latencies: Latencies::new() };
-                    drive(&mut Client::connect(target, 1)?, 1, stop, None, &mut calls)?;
-                    Ok(calls.latencies.micros(0.99))
-                })
-            });
-            let result =
-                drive(client, if load == Load::List { 1 } else { self.sent.len() }, stop, None, self);
-            let rate = self.keys as f64 / started.elapsed().as_secs_f64();
-            has_ended.store(true, Ordering::Relaxed);
-            let [get, put] = hot.map(|thread| thread.join().expect("a client does not panic"));
-            result?;
-            Ok([rate, get?, put?])
-        })
+        let hot = |method| {
+            let mut calls = HotCalls { method, runner, due: started, latencies: Latencies::new() };
+            drive(&mut Client::connect(target, 1)?, 1, stop, None, &mut calls)?;
+            Ok::<_, Error>(calls.latencies.micros(0.99))
+        };
+        let cold = || {
+            drive(client, if load == Load::List { 1 } else { self.sent.len() }, stop, None, self)?;
+            Ok::<_, Error>(self.keys as f64 / started.elapsed().as_secs_f64())
+        };
+        let (rate, hot) = runner.supervise([Method::Range, Method::Put], hot, cold)?;
+        let (rate, hot) = (rate?, hot?);
+        Ok([rate, hot[0], hot[1]])
     }
 }
 
@@ -208,14 +204,14 @@ impl CallSource for ColdCalls<'_> {
 /// Gets or puts of one key, one at a time.
 struct HotCalls<'a> {
     method: Method,
-    has_ended: &'a AtomicBool,
+    runner: &'a Runner<'a>,
     due: Instant,
     latencies: Latencies,
 }
 
 impl CallSource for HotCalls<'_> {
     fn next(&mut self, _: usize, now: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
-        if self.has_ended.load(Ordering::Relaxed) {
+        if self.runner.has_ended() {
             return Ok(NextCall::End);
         }
         if now < self.due {

@@ -17,13 +17,13 @@ use std::time::{Duration, Instant};
 use bench::measure::report::{Bar, Bars, Figure, Scale, Section};
 use bench::measure::units::{bytes, micros, rounded};
 use bench::measure::{AlignedBuffer, Error, Latencies, Progress, Result, Stop, Table};
+use bench::runner::Runner;
 use rustix::fs::Advice;
 use serde::{Deserialize, Serialize};
 use wal::{Access, Io, Method, OsIo};
 
 use crate::commit::{Knee, Load, TestLog, load_cost, rate_below};
 use crate::phase::{Context, Cost, Settings};
-use crate::runner::Runner;
 use BackgroundLoad::{Checkpoint, Neighbor, Reader};
 
 const SLICE: Duration = Duration::from_secs(2);
@@ -210,7 +210,7 @@ impl BackgroundLoad {
             let mut file =
                 OsIo::new().open(path, Access::Create, Method::Auto).map_err(Error::io("write", path))?;
             file.allocate(size).map_err(Error::io("write", path))?;
-            let runner = Runner::new(stop, size / CHUNK_BYTES as u64, Duration::MAX);
+            let runner = Runner::bounded(stop, size / CHUNK_BYTES as u64, Duration::MAX);
             runner.measure("write", path, |number| write_chunk(&mut *file, number, &chunk))?;
         }
         Ok(())

@@ -8,7 +8,7 @@
 //! of them. `honesty` tests whether syncs are really durable. `watch` measures
 //! continuously with a light load, next to a live member. `size` tests whether the disk suits a large store.
 //!
-//! The loads on files share one `runner`. All test files go to a private directory (`measure::WorkDir`), which is
+//! The loads on files use `bench::runner`. All test files go to a private directory (`measure::WorkDir`), which is
 //! removed at the end, also after Ctrl-C or an error. Invalid requests are rejected before anything is written.
 //!
 //! Exit codes: 0 fit, 1 unfit, 2 inconclusive or invalid request (with a one-line error and advice), 130 interrupted.
@@ -32,13 +32,13 @@ mod predict;
 mod qualify;
 mod recipes;
 mod report;
-mod runner;
 mod saved;
 mod size;
 mod stall_monitor;
 mod terminal;
 mod verdict;
 mod watch;
+mod writes;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

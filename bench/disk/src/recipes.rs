@@ -11,12 +11,13 @@ use std::time::Duration;
 use bench::measure::report::Section;
 use bench::measure::units::{micros, rounded};
 use bench::measure::{Cell, Error, Latencies, Result, Stop, Table, Tone, note};
+use bench::runner::Runner;
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use serde::{Deserialize, Serialize};
 
 use super::phase::{Context, Cost, Settings};
-use crate::runner::{Runner, scramble, timed};
 use crate::terminal::paragraph;
+use crate::writes::scramble;
 
 /// A published fio benchmark.
 #[derive(Clone, Copy, Debug)]
@@ -114,12 +115,12 @@ fn run_recipe(recipe: Recipe, dir: &Path, time_limit: Duration, stop: &Stop) -> 
     let _ = fallocate(&file, FallocateFlags::empty(), 0, total_bytes);
     let _ = fadvise(&file, 0, None, Advice::Sequential);
     let (mut data, mut sync) = (vec![0; bytes as usize], Latencies::new());
-    let runner = Runner::new(stop, total_bytes / bytes, time_limit);
+    let runner = Runner::bounded(stop, total_bytes / bytes, time_limit);
     runner.measure("write", &path, |number| {
         // Make every write different, to defeat deduplication.
         scramble(&mut data, number);
         file.write_all(&data)?;
-        timed(&mut sync, || file.sync_data())
+        sync.time(|| file.sync_data())
     })?;
     let (complete, seconds) = (sync.count() == total_bytes / bytes, runner.elapsed().as_secs_f64());
     let (name, by) = (name.to_owned(), by.to_owned());

@@ -9,12 +9,13 @@ use bench::measure::{
     AlignedBuffer, DeviceCounter, DirectIo, Error, Result, Setup, Stop, Storage, Table, WorkDir, free_bytes,
     guard, note, parse_duration, print_line, public_path, units,
 };
+use bench::runner::Runner;
 use clap::{Args, value_parser};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::honesty::Plausibility;
-use crate::runner::{Data, Runner};
+use crate::writes::Data;
 use crate::{OWNER, Outcome, member_calls};
 
 const GIB: f64 = (1 << 30) as f64;
@@ -146,7 +147,7 @@ fn measure_rates(dir: &Path, file_bytes: u64, duration: Duration, stop: &Stop) -
     let file = File::create_new(path).map_err(Error::io("create", path))?;
     DirectIo::enable(&file).map_err(|reason| without_direct_io(&reason))?;
     let (mut data, mut chunk) = (Data::new(CHUNK_BYTES, CHUNK_BYTES)?, AlignedBuffer::new(CHUNK_BYTES));
-    let whole_file = || Runner::new(stop, file_bytes / CHUNK_BYTES as u64, Duration::MAX);
+    let whole_file = || Runner::bounded(stop, file_bytes / CHUNK_BYTES as u64, Duration::MAX);
 
     let runner = whole_file();
     runner.measure("write", path, |at| file.write_all_at(data.next_write(), at * CHUNK_BYTES as u64))?;
@@ -157,7 +158,7 @@ fn measure_rates(dir: &Path, file_bytes: u64, duration: Duration, stop: &Stop) -
     runner.measure("read", path, |at| file.read_exact_at(chunk.as_mut_slice(), at * CHUNK_BYTES as u64))?;
     let read_bytes = file_bytes as f64 / runner.elapsed().as_secs_f64();
 
-    let runner = Runner::new(stop, u64::MAX, duration);
+    let runner = Runner::bounded(stop, u64::MAX, duration);
     let read_randomly = |seed| {
         let (mut random, mut buffer) = (ChaCha8Rng::seed_from_u64(seed), AlignedBuffer::new(READ_BYTES));
         let mut offset = || random.random_range(0..file_bytes / READ_BYTES as u64) * READ_BYTES as u64;

@@ -18,7 +18,7 @@ use crate::measure::units::{bytes, number, rounded};
 use crate::measure::{Setup, SpaceNeed, Storage, parse_bytes, printable};
 use crate::runner::counters::{Counters, memory_bytes, ratio};
 use crate::runner::limit::{Ceilings, Evidence, Work, fullest_stage};
-use crate::runner::{self, Callers, MAX_THREADS, Runner, Schedule};
+use crate::runner::{self, Callers, GuardedRunner, MAX_THREADS, Schedule};
 
 /// The default of `--clients` with `--rate`.
 pub(super) const OPEN_CLIENTS: usize = 64;
@@ -125,7 +125,7 @@ pub(super) fn open_graven(dir: &Path) -> Result<Box<dyn Store>> {
 /// A store, and the runner that removes it.
 pub(super) struct Session {
     store: Box<dyn Store>,
-    runner: Runner,
+    runner: GuardedRunner,
     max_written_bytes: u64,
     disk: String,
     remarks: Vec<String>,
@@ -142,7 +142,7 @@ impl Session {
         else {
             return Err(Error::Usage("give --engine DIR".to_owned()));
         };
-        let mut runner = Runner::new(dir, *allow_tmpfs)?;
+        let mut runner = GuardedRunner::new(dir, *allow_tmpfs)?;
         let (path, max_written_bytes) = (runner.path().join("store"), write.unwrap_or(u64::MAX));
         if plan.fills {
             // The log and the database each get the values.

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant, SystemTime};
 
 use super::arguments::Files;
@@ -28,6 +27,7 @@ use crate::document::{Document as _, write_files, write_log};
 use crate::error::{Error, Result};
 use crate::measure::{Latencies, PauseMonitor, Progress, Stop, cpu, units};
 use crate::process::ProcessMonitor;
+use crate::runner::Runner;
 
 /// How often the server's process is sampled.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(500);
@@ -80,11 +80,11 @@ pub(crate) fn measure_during(
     task: &mut dyn FnMut(),
 ) -> Result<Document> {
     let plan = &Plan { trace: Some(Arc::clone(trace)), ..plan.clone() };
-    measure_as(None, plan, stop, &mut Progress::silent(), &mut |start| {
-        if stop.sleep(start.saturating_duration_since(Instant::now())).is_ok() {
+    measure_as(None, plan, stop, &mut Progress::silent(), &mut |runner| {
+        if stop.sleep(runner.warm_up.saturating_sub(runner.elapsed())).is_ok() {
             task();
         }
-        trace.end.get_or_init(Instant::now);
+        runner.limit_time();
     })
 }
 
@@ -94,7 +94,7 @@ fn measure_as(
     plan: &Plan,
     stop: &Stop,
     progress: &mut Progress,
-    after_start: &mut dyn FnMut(Instant),
+    after_start: &mut dyn FnMut(&Runner<'_>),
 ) -> Result<Document> {
     let mut plan = plan.started();
     let version = log_in(&mut plan.target, plan.credentials.as_ref())?;
@@ -163,95 +163,65 @@ fn measure_as(
     Ok(document)
 }
 
-/// Calls `before_start` when all threads are ready, and `after_start` with the end of the warm-up when they run. Also
-/// returns the usage of the server's process, and the start of the measurement.
+/// Calls `before_start` when all threads are ready, and `after_start` when they run. Also returns the usage of the
+/// server's process, and the start of the measurement.
 fn load(
     plan: &Plan,
     stop: &Stop,
     progress: &mut Progress,
-    after_start: &mut dyn FnMut(Instant),
+    after_start: &mut dyn FnMut(&Runner<'_>),
     before_start: impl FnOnce(&mut Progress) -> Result<()>,
 ) -> Result<(ThreadResult, Option<ProcessMonitor>, SystemTime)> {
-    // A thread sends `None` when it is ready, and then its result.
-    let (sender, receiver) = channel();
+    let runner = &Runner::prepared(stop, plan.schedule(0, 1));
     let shown: Vec<LiveLatencies> = (0..plan.threads).map(|_| LiveLatencies::default()).collect();
-    std::thread::scope(|scope| {
-        let mut starters = Vec::new();
-        for (number, shown) in shown.iter().enumerate() {
-            let ((starter, begin), sender) = (channel(), sender.clone());
-            starters.push(starter);
-            scope.spawn(move || {
-                // The receiver is gone after the first error, and then no message is needed.
-                let ready = || {
-                    let _ = sender.send(None);
-                    begin.recv().map_err(|_| thread_exited())
-                };
-                let _ = sender.send(Some(thread(plan, number, &ready, stop, shown)));
-            });
+    let (mut process, mut started) = (None, SystemTime::now());
+    let start = || {
+        if runner.await_ready() {
+            before_start(progress)?;
+            // Without a warm-up the first request is measured, so sample the server before it.
+            process = plan.process.and_then(|process| ProcessMonitor::new(process, plan.warm_up.is_zero()));
+            started = SystemTime::now() + plan.warm_up;
+            runner.start();
+            after_start(runner);
+            monitor(plan, runner, process.as_mut(), &shown, progress);
         }
-        drop(sender);
-        for _ in 0..plan.threads {
-            // Returning drops the starters, which stops the other threads.
-            if let Some(result) = receiver.recv().map_err(|_| thread_exited())? {
-                return result.and(Err(thread_exited()));
-            }
-        }
-        before_start(progress)?;
-        // Without a warm-up the first request is measured, so sample the server before it.
-        let mut process =
-            plan.process.and_then(|process| ProcessMonitor::new(process, plan.warm_up.is_zero()));
-        let (begin, started) = (Instant::now(), SystemTime::now() + plan.warm_up);
-        starters.into_iter().try_for_each(|starter| starter.send(begin)).map_err(|_| thread_exited())?;
-        after_start(begin + plan.warm_up);
-        Ok((monitor(plan, &receiver, begin, process.as_mut(), &shown, progress)?, process, started))
-    })
-}
-
-fn thread_exited() -> Error {
-    Error::Wrong("a load thread exited without a result".to_owned())
+        Ok(())
+    };
+    let work = |(number, shown)| thread(plan, number, runner, shown);
+    let (monitored, results) = runner.supervise(shown.iter().enumerate(), work, start)?;
+    let result = monitored.and(results)?.into_iter().reduce(ThreadResult::add);
+    Ok((result.expect("a plan has a thread"), process, started))
 }
 
 /// Samples the server's process and shows the progress until all threads have finished.
 fn monitor(
     plan: &Plan,
-    receiver: &Receiver<Option<Result<ThreadResult>>>,
-    begin: Instant,
+    runner: &Runner<'_>,
     mut process: Option<&mut ProcessMonitor>,
     shown: &[LiveLatencies],
     progress: &mut Progress,
-) -> Result<ThreadResult> {
-    let (start, mut seen, mut results) = (begin + plan.warm_up, Latencies::new(), Vec::new());
-    while results.len() < plan.threads {
-        let wait = start.saturating_duration_since(Instant::now());
-        let wait = if wait.is_zero() { MONITOR_INTERVAL } else { wait.min(MONITOR_INTERVAL) };
-        match receiver.recv_timeout(wait) {
-            Ok(result) => results.extend(result.transpose()?),
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return Err(thread_exited()),
-        }
+) {
+    let (mut seen, mut has_ended) = (Latencies::new(), false);
+    while !has_ended {
+        let wait = plan.warm_up.saturating_sub(runner.elapsed());
+        has_ended =
+            runner.await_threads(if wait.is_zero() { MONITOR_INTERVAL } else { wait.min(MONITOR_INTERVAL) });
         if let Some(process) = &mut process {
-            process.sample(Instant::now() >= start);
+            process.sample(runner.elapsed() >= plan.warm_up);
         }
         shown.iter().for_each(|live| live.collect(&mut seen));
         let share = match plan.end {
             End::Total(total) => seen.count() as f64 / plan.part.share(total) as f64,
-            End::After(duration) => begin.elapsed().div_duration_f64(plan.warm_up + duration),
+            End::After(duration) => runner.elapsed().div_duration_f64(plan.warm_up + duration),
         };
         match seen.count() {
             0 => progress.update_text(share, String::new),
             _ => progress.update_live(share, &seen),
         }
     }
-    results.into_iter().reduce(ThreadResult::add).ok_or_else(thread_exited)
 }
 
-fn thread(
-    plan: &Plan,
-    number: usize,
-    ready: &dyn Fn() -> Result<Instant>,
-    stop: &Stop,
-    shown: &LiveLatencies,
-) -> Result<ThreadResult> {
+fn thread(plan: &Plan, number: usize, runner: &Runner<'_>, shown: &LiveLatencies) -> Result<ThreadResult> {
     // The first thread reads the snapshots, and the second has all the puts.
     let (snapshots, plan, number) = match &plan.kind {
         Kind::Snapshot(load) => ((number == 0).then_some(load), &Plan { threads: 1, ..plan.clone() }, 0),
@@ -259,9 +229,10 @@ fn thread(
     };
     let usage = || (Instant::now(), cpu::of_thread(), cpu::wait_of_thread());
     let before = Cell::new(usage());
-    let ready = &|| ready().inspect(|_| before.set(usage()));
-    let (clients, schedule) = (plan.share(number, plan.clients), plan.schedule(number, plan.threads));
-    let share = ThreadShare { clients, schedule, trace: plan.trace.as_deref(), ready, stop, shown };
+    let ready = &|| runner.await_start().inspect(|_| before.set(usage()));
+    let (clients, turns) =
+        (plan.share(number, plan.clients), runner.share(plan.schedule(number, plan.threads)));
+    let share = ThreadShare { clients, turns, trace: plan.trace.as_deref(), ready, shown };
     let mut result = match snapshots {
         Some(load) => Streams::run(&mut Client::connect(&plan.target, load.streams as usize)?, load, share)?,
         None => {

@@ -29,7 +29,7 @@ use crate::calls::wait;
 use crate::client::{Client, Event, Events, Failure, Method, Outcome, StreamId, Target};
 use crate::error::{Error, Result};
 use crate::measure::{cpu, parse_duration_or_zero, units};
-use crate::runner::{POLL_INTERVAL, Schedule};
+use crate::runner::{POLL_INTERVAL, Turns};
 
 /// Snapshot streams, optionally with concurrent puts.
 #[derive(Args, Clone, Debug)]
@@ -163,8 +163,9 @@ impl Scenario for BackgroundPuts {
 pub(super) struct Streams<'a> {
     client: &'a mut Client,
     load: &'a SnapshotLoad,
-    /// It has the number of snapshots that are still to be started.
-    schedule: Schedule,
+    turns: Turns<'a>,
+    /// The start of the warm-up.
+    begin: Instant,
     readers: Vec<Option<Reader>>,
     log: Log,
     received_bytes: u64,
@@ -184,20 +185,21 @@ impl<'a> Streams<'a> {
     pub(super) fn run(
         client: &'a mut Client,
         load: &'a SnapshotLoad,
-        share: ThreadShare<'_>,
+        share: ThreadShare<'a>,
     ) -> Result<ThreadResult> {
-        let ThreadShare { schedule, ready, stop, shown, .. } = share;
-        let mut log = Log::new(load.kinds(), ready()? + schedule.warm_up);
+        let ThreadShare { turns, ready, shown, .. } = share;
+        let (runner, begin) = (turns.runner, ready()?);
+        let mut log = Log::new(load.kinds(), begin + runner.warm_up);
         log.stats.headline = Some(SNAPSHOT);
         let (first, mut events) = (log.start + load.alone, Events::new());
-        while Instant::now() < first && stop.check().is_ok() {
+        while Instant::now() < first && !runner.has_ended() {
             wait(client, first.min(Instant::now() + POLL_INTERVAL), &mut events)?;
         }
         let readers = (0..load.streams).map(|_| None).collect();
-        let mut streams = Streams { client, load, schedule, readers, log, received_bytes: 0, lost: None };
+        let mut streams = Streams { client, load, turns, begin, readers, log, received_bytes: 0, lost: None };
         let (cpu_before, mut last_response_at) = (cpu::of_thread(), Instant::now());
         let ending = loop {
-            if stop.check().is_err() {
+            if runner.has_ended() {
                 break Ending::Interrupted;
             }
             streams.begin_all();
@@ -230,9 +232,8 @@ impl<'a> Streams<'a> {
             let now = Instant::now();
             if reader.is_none()
                 && self.client.is_alive(connection)
-                && self.schedule.includes(now, self.log.start)
+                && self.turns.admit(now - self.begin).is_some()
             {
-                self.schedule.calls -= 1;
                 self.load.running.fetch_add(1, Ordering::Relaxed);
                 let stream = request_snapshot(self.client, connection);
                 *reader =
@@ -258,7 +259,7 @@ impl<'a> Streams<'a> {
             }
             Outcome::Ended => std::mem::take(check).end().map(|()| success(SNAPSHOT)),
             Outcome::Failed(Failure::TokenReplaced) => {
-                self.schedule.calls += 1;
+                self.turns.put_back();
                 Ok(())
             }
             Outcome::Failed(failure) => {

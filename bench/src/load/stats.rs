@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use base::threads::lock;
@@ -221,8 +221,6 @@ type Request = (&'static str, Range<Instant>);
 /// The single requests of a load, for a caller that learns only later which period it measures.
 #[derive(Default)]
 pub(crate) struct Trace {
-    /// Once it is set, no request is due after it.
-    pub(super) end: OnceLock<Instant>,
     requests: Mutex<Vec<Request>>,
 }
 

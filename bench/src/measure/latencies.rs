@@ -1,6 +1,6 @@
 //! A latency histogram with three significant digits, from one nanosecond to one hour.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -54,6 +54,12 @@ impl Latencies {
     /// Records one sample.
     pub fn record(&mut self, latency: Duration) {
         self.record_many(latency, 1);
+    }
+
+    /// Records how long `call` takes, unless it fails.
+    pub fn time<E>(&mut self, call: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        let started = Instant::now();
+        call().map(|()| self.record(started.elapsed()))
     }
 
     /// Records `count` equal samples.

@@ -1,478 +1,409 @@
-//! Runs blocking calls against a directory, each caller on a thread of its own. It owns the clock, the arrivals and the
-//! guards for space and wear. A caller only executes calls, on files or on a store.
+//! The runner of every load, on files, on a store or on a cluster. It has the load's threads, its clock, the due times of
+//! its calls, and what ends it: a count, a time, the first error and Ctrl-C. A target only executes the calls.
 //!
-//! The result is a time series. `series` derives the falls and the steady state from it, and `limit` the limit.
+//! `guarded` records a time series of a run in a directory. `series` derives the falls and the steady state from a time
+//! series, and `limit` the limit.
+//!
+//! Times are relative to the start of the warm-up, because arithmetic on instants costs as much as reading the clock.
 
 mod bus_error;
 pub(crate) mod counters;
+mod guarded;
 pub(crate) mod limit;
 pub mod series;
 
+use std::convert::Infallible;
+use std::io;
+use std::iter::Peekable;
 use std::num::NonZero;
+use std::ops::Range;
+use std::panic::resume_unwind;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Condvar, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use base::threads::lock;
-use counters::{Counters, Machine};
+pub(crate) use guarded::{Call, Caller, Callers, GuardedRunner, MAX_THREADS, Measured, OWNER, remarks_on};
 
-use crate::measure::units::{bytes, number, seconds};
-use crate::measure::{
-    Arrivals, DirOwner, Error, Latencies, Progress, Reserve, Result, ScratchDir, SpaceGuard, Stop, Storage,
-    Timeline, WorkDir, cpu, guard,
-};
+use crate::measure::{Arrivals, Error, Latencies, Result, Stop};
 
-pub(crate) const OWNER: DirOwner = DirOwner { program: "graven-bench", option: "another DIR" };
-pub(crate) const MAX_THREADS: usize = 4096;
 /// How long an open loop keeps working on its backlog after its end.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest delay before Ctrl-C is noticed.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// A shorter last sample is added to the one before it.
-const MIN_SAMPLE_SECONDS: f64 = 0.5;
-/// A thread collects this many latencies before it locks the histograms, which this many processors share.
-const LATENCIES_PER_LOCK: usize = 256;
-const CPUS_PER_LOCK: usize = 4;
+pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A finished call.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Call {
-    /// The index of its timeline.
-    pub(crate) kind: usize,
-    pub(crate) keys: u64,
-    /// `None`: from when it was due, which in a closed loop is the end of the previous call.
-    pub(crate) latency: Option<Duration>,
-}
-
-pub(crate) trait Caller: Send {
-    /// Makes one call. `None` if there is nothing left to do.
-    fn call(&mut self) -> Result<Option<Call>>;
-
-    /// Waits for one of the calls that are still in flight at the end.
-    fn drain(&mut self) -> Result<Option<Call>> {
-        Ok(None)
-    }
-}
-
-impl<F: FnMut() -> Result<Option<Call>> + Send> Caller for F {
-    fn call(&mut self) -> Result<Option<Call>> {
-        self()
-    }
-}
-
-/// The callers of one measurement.
-#[derive(Default)]
-pub(crate) struct Callers<'a> {
-    pub(crate) measured: Vec<Box<dyn Caller + 'a>>,
-    /// They run as long as the measured ones.
-    pub(crate) background: Vec<Box<dyn Caller + 'a>>,
-    /// Reads the stages of each store that the measured callers use.
-    pub(crate) stages: Option<Box<dyn Fn() -> Vec<graven::Stages> + 'a>>,
-}
-
-impl<'a, C: Caller + 'a> FromIterator<C> for Callers<'a> {
-    fn from_iter<I: IntoIterator<Item = C>>(callers: I) -> Callers<'a> {
-        let measured = callers.into_iter().map(|caller| Box::new(caller) as Box<dyn Caller>).collect();
-        Callers { measured, ..Callers::default() }
-    }
-}
-
-/// When calls are due. The measurement ends at the first of its bounds, in a closed loop after a call of each caller.
+/// When calls are due. The measurement ends at the first of its bounds, in a closed loop after a call of each thread.
 #[derive(Clone, Debug)]
-pub(crate) struct Schedule {
-    pub(crate) warm_up: Duration,
-    pub(crate) time: Duration,
-    pub(crate) calls: u64,
-    /// What the device may get meanwhile.
-    pub(crate) written_bytes: u64,
+pub struct Schedule {
+    /// The calls in it are not measured, and do not count toward the bounds.
+    pub warm_up: Duration,
+    /// The bound on the time after the warm-up.
+    pub time: Duration,
+    /// The bound on the measured calls.
+    pub calls: u64,
+    /// What the device may get meanwhile. Only a run with a private directory has this bound.
+    pub written_bytes: u64,
     /// The due times from the start of the warm-up. `None` in a closed loop.
-    pub(crate) arrivals: Option<Arrivals>,
+    pub arrivals: Option<Arrivals>,
 }
 
 impl Schedule {
-    pub(crate) const UNBOUNDED: Schedule = Schedule::lasting(Duration::from_secs(1 << 32));
+    /// A closed loop without a warm-up, and without an end.
+    pub const UNBOUNDED: Schedule = Schedule::lasting(Duration::from_secs(1 << 32));
 
-    pub(crate) const fn lasting(time: Duration) -> Schedule {
+    /// A closed loop without a warm-up.
+    pub const fn lasting(time: Duration) -> Schedule {
         Schedule { warm_up: Duration::ZERO, time, calls: u64::MAX, written_bytes: u64::MAX, arrivals: None }
     }
-
-    /// Whether a call that is due at `at` is part of a measurement from `start` on. `calls` are those that are left.
-    pub(crate) fn includes(&self, at: Instant, start: Instant) -> bool {
-        at < start || (at < start + self.time && self.calls > 0)
-    }
 }
 
-/// What the measured callers have done after the warm-up.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Measured {
-    /// For each kind of call, by the time when it was due.
-    pub(crate) timelines: Vec<Timeline>,
-    pub(crate) series: Vec<Counters>,
-    /// From the start to the end of the last call. The samples can be late by some milliseconds.
-    pub(crate) duration: Duration,
-    /// The sum of the threads' times, and the part in which they had a CPU or waited for one.
-    pub(crate) thread_seconds: f64,
-    pub(crate) runnable_seconds: f64,
-    /// The calls of an open loop that were given up.
-    pub(crate) unsent: u64,
-}
-
-impl Measured {
-    pub(crate) fn add(&mut self, other: Measured) {
-        self.timelines.resize_with(other.timelines.len().max(self.timelines.len()), Timeline::new);
-        self.timelines.iter_mut().zip(&other.timelines).for_each(|(sum, more)| sum.merge(more));
-        self.series.extend(other.series);
-        self.duration = self.duration.max(other.duration);
-        self.thread_seconds += other.thread_seconds;
-        self.runnable_seconds += other.runnable_seconds;
-        self.unsent += other.unsent;
-    }
-
-    pub(crate) fn total(&self) -> Counters {
-        Counters::sum(&self.series)
-    }
-
-    pub(crate) fn latencies(&self) -> Latencies {
-        let mut all = Latencies::new();
-        self.timelines.iter().for_each(|timeline| all.merge(timeline.total()));
-        all
-    }
-
-    pub(crate) fn runnable_share(&self) -> f64 {
-        counters::ratio(self.runnable_seconds, self.thread_seconds)
-    }
-}
-
-/// A private directory on the disk to measure, which is removed on drop.
-pub(crate) struct Runner {
-    work: WorkDir,
-    pub(crate) guard: SpaceGuard,
-    pub(crate) machine: Machine,
-    stop: Stop,
-    pub(crate) progress: Progress,
-    /// The time of all measurements together, if the progress is of that.
-    pub(crate) whole_time: Option<Duration>,
-    /// Of all measurements so far, with their warm-ups.
-    pub(crate) series: Vec<Counters>,
-}
-
-impl Runner {
-    pub(crate) fn new(dir: &Path, allow_tmpfs: bool) -> Result<Runner> {
-        guard::check_dir(dir, allow_tmpfs)?;
-        guard::check_no_member(dir)?;
-        let stop = Stop::listen()?;
-        let work = WorkDir::create(dir, OWNER)?;
-        bus_error::clean_up_after_bus_error(work.path())?;
-        let (guard, machine) = (SpaceGuard::new(dir, Reserve::Small), Machine::of(dir));
-        let progress = Progress::new(1);
-        Ok(Runner { work, guard, machine, stop, progress, whole_time: None, series: Vec::new() })
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        self.work.path()
-    }
-
-    pub(crate) fn create_dir(&self, name: &str) -> Result<ScratchDir> {
-        self.check()?;
-        self.work.scratch_dir(name)
-    }
-
-    /// Fails after Ctrl-C, or if the free space is short.
-    fn check(&self) -> Result<()> {
-        self.stop.check()?;
-        self.guard.ensure_free(0)
-    }
-
-    pub(crate) fn run(&mut self, callers: &mut Callers<'_>, schedule: Schedule) -> Result<Measured> {
-        let (measured, result) = self.run_partly(callers, schedule);
-        result.map(|()| measured)
-    }
-
-    /// Returns what was measured also after an error.
-    pub(crate) fn run_partly(
-        &mut self,
-        callers: &mut Callers<'_>,
-        schedule: Schedule,
-    ) -> (Measured, Result<()>) {
-        if let Err(error) = self.check() {
-            return (Measured::default(), Err(error));
-        }
-        let run = Run::new(schedule, callers.measured.len(), self.machine.resources.cpus);
-        let stages = || callers.stages.as_ref().map_or_else(Vec::new, |stages| stages());
-        // Nothing is sent: the channel closes when the last measured thread ends.
-        let (running, ended) = mpsc::channel::<()>();
-        let mut measured = Measured::default();
-        let result = thread::scope(|scope| {
-            let run = &run;
-            let numbered = callers.measured.iter_mut().enumerate();
-            let numbered = numbered.map(move |(number, caller)| (caller, Some((number, running.clone()))));
-            let all = callers.background.iter_mut().map(|caller| (caller, None)).chain(numbered);
-            let threads = all.map(|(caller, role)| {
-                let work = move || {
-                    let result = match &role {
-                        Some((number, _)) => run.measure(&mut **caller, *number),
-                        None => run.repeat(&mut **caller),
-                    };
-                    result.inspect_err(|_| run.end())
-                };
-                let spawned = thread::Builder::new().spawn_scoped(scope, work);
-                spawned.map_err(|error| Error::Wrong(format!("cannot start a thread: {error}: use fewer")))
-            });
-            let threads = threads.collect::<Result<Vec<_>>>().inspect_err(|_| run.end());
-            let monitored = self.monitor(run, &ended, &stages, &mut measured.series);
-            run.end();
-            threads?.into_iter().try_for_each(|thread| thread.join().expect("a panic ends the process"))?;
-            monitored
-        });
-        run.results
-            .into_iter()
-            .for_each(|part| measured.add(part.into_inner().expect("a panic ends the process")));
-        (measured, result)
-    }
-
-    /// Starts the clock, and takes a sample in each second until the measured callers have ended.
-    fn monitor(
-        &mut self,
-        run: &Run,
-        ended: &Receiver<()>,
-        stages: &dyn Fn() -> Vec<graven::Stages>,
-        series: &mut Vec<Counters>,
-    ) -> Result<()> {
-        let read = |machine: &Machine| {
-            let (calls, keys) = run.done();
-            Counters { calls: calls as f64, keys: keys as f64, ..machine.read(&stages()) }
-        };
-        let (mut before, written_before) = (read(&self.machine), self.machine.written_bytes());
-        let begin = *run.begin.get_or_init(Instant::now);
-        let start = begin + run.schedule.warm_up;
-        let (mut last, mut result) = (begin, Ok(()));
-        loop {
-            let due = if last < start { start.min(last + SAMPLE_INTERVAL) } else { last + SAMPLE_INTERVAL };
-            let wait = due.saturating_duration_since(Instant::now()).min(POLL_INTERVAL);
-            let has_ended = ended.recv_timeout(wait) != Err(RecvTimeoutError::Timeout);
-            if has_ended || Instant::now() >= due {
-                let now = read(&self.machine);
-                let sample = now.since(&before);
-                self.series.push(sample.clone());
-                match series.last_mut() {
-                    _ if last < start && !has_ended => {}
-                    Some(previous) if sample.seconds < MIN_SAMPLE_SECONDS => {
-                        *previous = previous.plus(&sample)
-                    }
-                    _ => series.push(sample),
-                }
-                (before, last) = (now, due);
-            }
-            if has_ended {
-                return result;
-            }
-            result = result.and_then(|()| self.check());
-            let written = self.machine.written_bytes();
-            if result.is_err() || written.saturating_sub(written_before) > run.schedule.written_bytes {
-                run.end();
-            }
-            self.show(run, start, written);
-        }
-    }
-
-    fn show(&mut self, run: &Run, start: Instant, written_bytes: u64) {
-        let ((calls, keys), elapsed) = (run.done(), self.machine.elapsed());
-        let share = match self.whole_time {
-            Some(time) => elapsed.div_duration_f64(time),
-            None => start
-                .elapsed()
-                .div_duration_f64(run.schedule.time)
-                .max(calls as f64 / run.schedule.calls as f64),
-        };
-        self.progress.update_text(share, || {
-            let state = match self.whole_time {
-                Some(time) => seconds(time.saturating_sub(elapsed).as_secs_f64().ceil().max(1.0)) + " left",
-                None => number(keys as f64) + " keys",
-            };
-            format!("{} written, {state}", bytes(written_bytes))
-        });
-    }
-}
-
-/// What a reader of results must know about the storage.
-pub(crate) fn remarks_on(storage: &Storage) -> Vec<String> {
-    let memory =
-        storage.memory.iter().map(|it| format!("The directory is on {it}, so no drive was measured."));
-    let dropped = storage.dropped_syncs.iter().map(|why| format!("{why} So these commits are not durable."));
-    let doubts = storage.unknown.iter().chain(&storage.doubt);
-    let doubts = doubts.map(|why| format!("Cannot tell whether syncs reach a disk. {why}"));
-    memory.chain(dropped).chain(storage.missing_journal.clone()).chain(doubts).collect()
-}
-
-/// What the threads of one measurement share.
-struct Run {
-    schedule: Schedule,
-    /// The start of the warm-up. It is set when all threads exist.
-    begin: OnceLock<Instant>,
-    has_ended: AtomicBool,
+/// What the threads of one load share. In a closed loop they share only a counter, so none waits for another.
+pub struct Runner<'a> {
+    pub(crate) stop: &'a Stop,
+    pub(crate) warm_up: Duration,
+    /// The start of the warm-up, or `None` if the run has ended before it.
+    begin: OnceLock<Option<Instant>>,
+    /// No call is due from this time on.
+    end_nanos: AtomicU64,
     /// Any free thread takes the next due time.
     arrivals: Option<Mutex<Arrivals>>,
+    max_calls: AtomicU64,
     /// The measured calls that threads have reserved, and how many one reserves at a time.
     reserved: AtomicU64,
     reservation: u64,
-    done: Vec<Done>,
-    results: Vec<Mutex<Measured>>,
+    has_ended: AtomicBool,
+    threads: Mutex<Threads>,
+    changed: Condvar,
 }
 
-/// The counts of one thread have their own cache lines.
 #[derive(Default)]
-#[repr(align(128))]
-struct Done {
-    calls: AtomicU64,
-    keys: AtomicU64,
+struct Threads {
+    running: usize,
+    /// Those that have called [`Runner::await_start`].
+    ready: usize,
 }
 
-impl Run {
-    fn new(mut schedule: Schedule, threads: usize, cpus: usize) -> Run {
-        let arrivals = schedule.arrivals.take().map(Mutex::new);
-        let reservation = if arrivals.is_some() { 1 } else { schedule.calls / threads.max(1) as u64 / 1024 };
-        Run {
-            schedule,
-            begin: OnceLock::new(),
-            has_ended: false.into(),
-            arrivals,
-            reserved: 0.into(),
-            reservation: reservation.clamp(1, 256),
-            done: (0..threads).map(|_| Done::default()).collect(),
-            results: (0..threads.min(cpus).div_ceil(CPUS_PER_LOCK)).map(|_| Mutex::default()).collect(),
+impl<'a> Runner<'a> {
+    /// A run whose clock waits for [`Runner::start`].
+    pub(crate) fn prepared(stop: &'a Stop, schedule: Schedule) -> Runner<'a> {
+        let Schedule { warm_up, time, calls, arrivals, .. } = schedule;
+        let (begin, reserved, has_ended, threads, changed) = Default::default();
+        Runner {
+            stop,
+            warm_up,
+            begin,
+            end_nanos: nanos(warm_up.saturating_add(time)).into(),
+            arrivals: arrivals.map(Mutex::new),
+            max_calls: calls.into(),
+            reserved,
+            reservation: 1,
+            has_ended,
+            threads,
+            changed,
         }
     }
 
-    fn end(&self) {
-        self.has_ended.store(true, Ordering::Relaxed);
+    /// For calls that are so short that these threads would contend for the counter.
+    pub(crate) fn reserving_for(mut self, threads: usize) -> Runner<'a> {
+        if self.arrivals.is_none() {
+            self.reservation = (self.max_calls.load(Relaxed) / threads.max(1) as u64 / 1024).clamp(1, 256);
+        }
+        self
     }
 
-    fn has_ended(&self) -> bool {
-        self.has_ended.load(Ordering::Relaxed)
+    /// A run that starts now.
+    pub fn new(stop: &'a Stop, schedule: Schedule) -> Runner<'a> {
+        let runner = Runner::prepared(stop, schedule);
+        runner.start();
+        runner
     }
 
-    /// The calls and the keys so far, with those of the warm-up.
-    fn done(&self) -> (u64, u64) {
-        let sum = |count: fn(&Done) -> &AtomicU64| {
-            self.done.iter().map(|it| count(it).load(Ordering::Relaxed)).sum()
+    /// A closed loop that starts now.
+    pub fn bounded(stop: &'a Stop, calls: u64, time: Duration) -> Runner<'a> {
+        Runner::new(stop, Schedule { calls, ..Schedule::lasting(time) })
+    }
+
+    /// The same without bounds.
+    pub fn endless(stop: &'a Stop) -> Runner<'a> {
+        Runner::new(stop, Schedule::UNBOUNDED)
+    }
+
+    /// Starts the clock.
+    pub(crate) fn start(&self) -> Instant {
+        self.begin.get_or_init(|| Some(Instant::now())).unwrap_or_else(Instant::now)
+    }
+
+    /// For a thread that has prepared its calls. Fails if the run ends before its start.
+    pub(crate) fn await_start(&self) -> Result<Instant> {
+        self.change(|threads| threads.ready += 1);
+        self.begin.wait().ok_or(Error::Interrupted)
+    }
+
+    /// Waits until all threads wait for the start. Returns false if the run has ended instead.
+    pub(crate) fn await_ready(&self) -> bool {
+        let has_ended = || self.has_ended.load(Relaxed);
+        self.wait_until(Duration::MAX, |threads| threads.ready >= threads.running || has_ended());
+        !has_ended()
+    }
+
+    /// Returns whether all threads have returned within `time`.
+    pub(crate) fn await_threads(&self, time: Duration) -> bool {
+        self.wait_until(time, |threads| threads.running == 0)
+    }
+
+    /// Returns false if the run has ended, and at once after [`Runner::end`].
+    pub fn sleep(&self, time: Duration) -> bool {
+        !self.wait_until(time, |_| self.has_ended.load(Relaxed))
+    }
+
+    fn wait_until(&self, time: Duration, is_done: impl Fn(&Threads) -> bool) -> bool {
+        drop(self.changed.wait_timeout_while(lock(&self.threads), time, |threads| !is_done(threads)));
+        is_done(&lock(&self.threads))
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Threads)) {
+        change(&mut lock(&self.threads));
+        self.changed.notify_all();
+    }
+
+    /// The time since the start.
+    pub fn elapsed(&self) -> Duration {
+        self.begin.get().copied().flatten().map_or(Duration::ZERO, |begin| begin.elapsed())
+    }
+
+    /// About the number of the calls that have begun, or wait for their time.
+    pub fn begun(&self) -> u64 {
+        self.reserved.load(Relaxed)
+    }
+
+    /// Lowers the bound on the calls.
+    pub fn limit_calls(&self, calls: u64) {
+        self.max_calls.fetch_min(calls, Relaxed);
+    }
+
+    /// Lowers the bound on the time to now. Unlike after [`Runner::end`], the calls that were due are still made.
+    pub(crate) fn limit_time(&self) {
+        self.end_nanos.fetch_min(nanos(self.elapsed()), Relaxed);
+    }
+
+    /// No further call begins.
+    pub fn end(&self) {
+        self.begin.get_or_init(|| None);
+        self.change(|_| self.has_ended.store(true, Relaxed));
+    }
+
+    /// After [`Runner::end`] or Ctrl-C.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_ended.load(Relaxed) || self.stop.check().is_err()
+    }
+
+    /// False also when the time is over.
+    pub fn is_running(&self) -> bool {
+        !self.has_ended() && self.elapsed() < self.end_time()
+    }
+
+    fn end_time(&self) -> Duration {
+        Duration::from_nanos(self.end_nanos.load(Relaxed))
+    }
+
+    /// Gives each worker a thread, and calls `own` on this one. The run ends with the first error, with the last worker,
+    /// or when `own` returns. The outer error is that a thread cannot start, and the inner one is the first of a worker.
+    pub fn supervise<W: Send, T: Send, E: Send, U>(
+        &self,
+        workers: impl IntoIterator<Item = W>,
+        work: impl Fn(W) -> Result<T, E> + Sync,
+        own: impl FnOnce() -> U,
+    ) -> Result<(U, Result<Vec<T>, E>)> {
+        let (workers, first_error) = (Vec::from_iter(workers), Mutex::new(None));
+        self.change(|threads| threads.running = workers.len());
+        let work = &|worker| {
+            // By default a sleep may take 50 us longer, which would count as latency.
+            let _ = rustix::thread::set_current_timer_slack(NonZero::new(1));
+            let mut exit = Exit { runner: self, has_succeeded: false };
+            let result = work(worker).map_err(|error| _ = lock(&first_error).get_or_insert(error)).ok();
+            exit.has_succeeded = result.is_some();
+            result
         };
-        (sum(|done| &done.calls), sum(|done| &done.keys))
+        let (own, results) = thread::scope(|scope| {
+            let _end = EndOnDrop(self);
+            let spawn = |worker| thread::Builder::new().spawn_scoped(scope, move || work(worker));
+            let threads = workers.into_iter().map(spawn).collect::<io::Result<Vec<_>>>();
+            let threads = threads.map_err(|error| Error::Wrong(format!("cannot start a thread: {error}")))?;
+            let own = own();
+            self.end();
+            let results =
+                threads.into_iter().map(|it| it.join().unwrap_or_else(|panic| resume_unwind(panic)));
+            Ok::<_, Error>((own, results.flatten().collect()))
+        })?;
+        let first_error = lock(&first_error).take();
+        Ok((own, first_error.map_or(Ok(results), Err)))
     }
 
-    fn measure(&self, caller: &mut dyn Caller, number: usize) -> Result<()> {
-        let runnable_time = || cpu::of_thread() + cpu::wait_of_thread();
-        // By default a sleep may take 50 us longer, which would count as latency.
-        let _ = rustix::thread::set_current_timer_slack(NonZero::new(1));
-        let runnable_before = runnable_time();
-        let begin = *self.begin.wait();
-        let mut log = Log {
-            start: self.schedule.warm_up,
-            done: &self.done[number],
-            results: &self.results[number % self.results.len()],
-            latencies: Vec::with_capacity(LATENCIES_PER_LOCK),
-        };
-        let result = self.call_until_end(caller, begin, &mut log);
-        let (seconds, runnable) = (begin.elapsed(), runnable_time().saturating_sub(runnable_before));
-        let mut results = log.flush();
-        results.duration = results.duration.max(seconds.saturating_sub(self.schedule.warm_up));
-        results.thread_seconds += seconds.as_secs_f64();
-        results.runnable_seconds += runnable.min(seconds).as_secs_f64();
-        result
+    /// Gives each worker a thread, and adds up their counts.
+    pub fn in_threads<W: Send>(
+        &self,
+        workers: impl IntoIterator<Item = W>,
+        work: impl Fn(W) -> io::Result<u64> + Sync,
+    ) -> io::Result<u64> {
+        let supervised = self.supervise(workers, work, || self.await_threads(Duration::MAX));
+        Ok(supervised.map_err(io::Error::other)?.1?.into_iter().sum())
     }
 
-    /// All times are relative to `begin`, because arithmetic on instants costs as much as reading the clock.
-    fn call_until_end(&self, caller: &mut dyn Caller, begin: Instant, log: &mut Log<'_>) -> Result<()> {
-        let end = log.start + self.schedule.time;
-        let (mut now, mut reserved, mut has_measured) = (begin.elapsed(), 0, false);
+    /// Calls `own` while `other` has a second thread. The first that returns ends the run.
+    pub fn beside<T, U: Send>(
+        &self,
+        other: impl FnOnce() -> U + Send,
+        own: impl FnOnce() -> T,
+    ) -> Result<(T, U)> {
+        let (own, Ok(mut other)) = self.supervise([other], |other| Ok::<_, Infallible>(other()), own)?;
+        Ok((own, other.remove(0)))
+    }
+
+    /// For a thread that makes one blocking call after another. It takes them from those of all threads.
+    pub(crate) fn turns(&self) -> Turns<'_> {
+        let needs_call = self.arrivals.is_none();
+        Turns { runner: self, numbers: 0..0, is_share: false, arrivals: None, needs_call, unsent: 0 }
+    }
+
+    /// For an event loop with many calls in flight. It has the calls and the due times of `share`.
+    pub fn share(&self, share: Schedule) -> Turns<'_> {
+        let (numbers, arrivals) = (0..share.calls, share.arrivals.map(Iterator::peekable));
+        Turns { numbers, is_share: true, arrivals, needs_call: false, ..self.turns() }
+    }
+
+    /// Calls `call` with each number that this thread draws, and returns how often. Ctrl-C is no error here.
+    pub fn repeat<E>(&self, mut call: impl FnMut(u64) -> Result<(), E>) -> Result<u64, E> {
+        let mut turns = self.turns();
+        std::iter::from_fn(|| turns.wait(self.elapsed())).map(|(number, _)| call(number).map(|()| 1)).sum()
+    }
+
+    /// Like [`Runner::repeat`], but fails after Ctrl-C, and returns the latencies. `what` and `path` are for errors.
+    pub fn measure(
+        &self,
+        what: &'static str,
+        path: &Path,
+        mut call: impl FnMut(u64) -> io::Result<()>,
+    ) -> Result<Latencies> {
+        let mut latencies = Latencies::new();
+        self.repeat(|number| latencies.time(|| call(number))).map_err(Error::io(what, path))?;
+        self.stop.check().map(|()| latencies)
+    }
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// Counts a thread as returned, also after a panic.
+struct Exit<'r> {
+    runner: &'r Runner<'r>,
+    has_succeeded: bool,
+}
+
+impl Drop for Exit<'_> {
+    fn drop(&mut self) {
+        if !self.has_succeeded {
+            self.runner.end();
+        }
+        self.runner.change(|threads| {
+            threads.running -= 1;
+            self.runner.has_ended.fetch_or(threads.running == 0, Relaxed);
+        });
+    }
+}
+
+/// A scope waits for its threads, so they must end also after an error or a panic of its own.
+struct EndOnDrop<'r>(&'r Runner<'r>);
+
+impl Drop for EndOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.end();
+    }
+}
+
+/// The calls of one thread.
+pub struct Turns<'r> {
+    pub(crate) runner: &'r Runner<'r>,
+    /// The numbers of the measured calls that it has reserved.
+    numbers: Range<u64>,
+    is_share: bool,
+    /// Those of a share.
+    arrivals: Option<Peekable<Arrivals>>,
+    /// It makes a measured call even if the run is over.
+    needs_call: bool,
+    /// The measured calls that [`Turns::wait`] has given up.
+    pub(crate) unsent: u64,
+}
+
+impl Turns<'_> {
+    /// Whether it has due times of its own.
+    pub(crate) fn is_open_loop(&self) -> bool {
+        self.arrivals.is_some()
+    }
+
+    /// Whether a call that is due at this time is still part of the load.
+    pub fn includes(&mut self, due: Duration) -> bool {
+        let runner = self.runner;
+        if self.numbers.is_empty() && !self.is_share && due >= runner.warm_up {
+            let first = runner.reserved.fetch_add(runner.reservation, Relaxed);
+            self.numbers = first..runner.max_calls.load(Relaxed).min(first + runner.reservation);
+        }
+        (self.needs_call || due < runner.end_time()) && (due < runner.warm_up || !self.numbers.is_empty())
+    }
+
+    /// The same, and counts the call. Returns its number, which is 0 during the warm-up.
+    pub(crate) fn admit(&mut self, due: Duration) -> Option<u64> {
+        if !self.includes(due) {
+            return None;
+        }
+        if due < self.runner.warm_up {
+            return Some(0);
+        }
+        self.needs_call = false;
+        self.numbers.next()
+    }
+
+    /// A share's call that was rejected before it began does not count.
+    pub(crate) fn put_back(&mut self) {
+        self.numbers.start -= 1;
+    }
+
+    /// The due time of a share's next call. `None` after the last, and in a closed loop.
+    pub fn next_due(&mut self) -> Option<Duration> {
+        let due = *self.arrivals.as_mut()?.peek()?;
+        self.includes(due).then_some(due)
+    }
+
+    /// Takes that call if it is due by `now`.
+    pub fn take_due(&mut self, now: Duration) -> Option<Duration> {
+        let due = self.next_due().filter(|due| *due <= now)?;
+        self.admit(due)?;
+        self.arrivals.as_mut()?.next()
+    }
+
+    /// Waits until the next of all threads' calls is due, and returns its number and that time.
+    pub(crate) fn wait(&mut self, now: Duration) -> Option<(u64, Duration)> {
+        let runner = self.runner;
         loop {
-            let next = |arrivals: &Mutex<Arrivals>| lock(arrivals).next().expect("arrivals are endless");
-            let due = self.arrivals.as_ref().map_or(now, next);
-            if (has_measured || self.arrivals.is_some()) && due >= end {
-                break;
+            if runner.has_ended()
+                && (!self.needs_call || now < runner.warm_up || runner.stop.check().is_err())
+            {
+                return None;
             }
-            if due >= log.start {
-                if reserved == 0 {
-                    let first = self.reserved.fetch_add(self.reservation, Ordering::Relaxed);
-                    reserved = self.schedule.calls.saturating_sub(first).min(self.reservation);
-                }
-                let Some(left) = reserved.checked_sub(1) else { break };
-                (reserved, has_measured) = (left, true);
+            let Some(arrivals) = &runner.arrivals else { return Some((self.admit(now)?, now)) };
+            let due = lock(arrivals).next().expect("arrivals are endless");
+            let number = self.admit(due)?;
+            while let Some(wait) = due.checked_sub(runner.elapsed()).filter(|_| !runner.has_ended()) {
+                thread::sleep(wait.min(POLL_INTERVAL));
             }
-            if self.arrivals.is_some() {
-                if !self.sleep_until(begin + due) {
-                    break;
-                }
-                if now >= end + CATCH_UP_TIMEOUT {
-                    lock(log.results).unsent += u64::from(due >= log.start);
-                    continue;
-                }
+            if now < runner.end_time() + CATCH_UP_TIMEOUT {
+                return (!runner.has_ended()).then_some((number, due));
             }
-            let Some(call) = caller.call()? else { break };
-            now = begin.elapsed();
-            if log.record(call, due, now) {
-                drop(log.flush());
-                now = begin.elapsed();
-            }
-            if self.has_ended() {
-                break;
-            }
+            self.unsent += u64::from(due >= runner.warm_up);
         }
-        while let Some(call) = caller.drain()? {
-            log.record(call, now, begin.elapsed());
-        }
-        Ok(())
-    }
-
-    /// Returns false if the run has ended.
-    fn sleep_until(&self, due: Instant) -> bool {
-        while let Some(wait) = due.checked_duration_since(Instant::now()).filter(|_| !self.has_ended()) {
-            thread::sleep(wait.min(POLL_INTERVAL));
-        }
-        !self.has_ended()
-    }
-
-    fn repeat(&self, caller: &mut dyn Caller) -> Result<()> {
-        self.begin.wait();
-        while caller.call()?.is_some() && !self.has_ended() {}
-        Ok(())
-    }
-}
-
-/// Records the calls of one thread.
-struct Log<'r> {
-    /// The end of the warm-up.
-    start: Duration,
-    done: &'r Done,
-    results: &'r Mutex<Measured>,
-    /// The kind, the due time after the start, and the latency.
-    latencies: Vec<(usize, Duration, Duration)>,
-}
-
-impl<'r> Log<'r> {
-    /// Returns whether it is time to flush.
-    fn record(&mut self, call: Call, due: Duration, now: Duration) -> bool {
-        // Only this thread writes them.
-        self.done.calls.store(self.done.calls.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
-        self.done.keys.store(self.done.keys.load(Ordering::Relaxed) + call.keys, Ordering::Relaxed);
-        let Some(since) = due.checked_sub(self.start) else { return false };
-        self.latencies.push((call.kind, since, call.latency.unwrap_or(now.saturating_sub(due))));
-        // A timeline is slow to record into an old second.
-        self.latencies.len() == LATENCIES_PER_LOCK || since.as_secs() != self.latencies[0].1.as_secs()
-    }
-
-    fn flush(&mut self) -> MutexGuard<'r, Measured> {
-        let mut results = lock(self.results);
-        for (kind, since, latency) in self.latencies.drain(..) {
-            if results.timelines.len() <= kind {
-                results.timelines.resize_with(kind + 1, Timeline::new);
-            }
-            results.timelines[kind].record_at(since, latency);
-        }
-        results
     }
 }
 
@@ -480,67 +411,68 @@ impl<'r> Log<'r> {
 mod tests {
     use super::*;
 
-    fn calls_of(
-        schedule: Schedule,
-        threads: usize,
-        call: impl Fn() -> Result<()> + Sync,
-    ) -> Result<Measured> {
-        let dir = tempfile::tempdir().unwrap();
-        let mut runner = Runner::new(dir.path(), true).unwrap();
-        let caller = || call().map(|()| Some(Call { kind: 1, keys: 3, latency: None }));
-        runner.run(&mut (0..threads).map(|_| caller).collect(), schedule)
+    const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn threads_draw_each_number_once_and_an_error_ends_them_all() {
+        let (stop, sum) = (Stop::default(), AtomicU64::new(0));
+        let runner = Runner::bounded(&stop, 1_000, Duration::MAX);
+        let add = |number| Ok(_ = sum.fetch_add(number, Relaxed));
+        assert_eq!(runner.in_threads(0..4, |_| runner.repeat(add)).unwrap(), 1_000);
+        assert_eq!(sum.into_inner(), 999 * 500);
+
+        let runner = Runner::endless(&stop);
+        let full = || Err(io::ErrorKind::StorageFull.into());
+        let fail_first = |worker| runner.repeat(|_| if worker == 0 { full() } else { Ok(()) });
+        assert_eq!(runner.in_threads(0..4, fail_first).unwrap_err().kind(), io::ErrorKind::StorageFull);
     }
 
     #[test]
-    fn makes_exactly_the_requested_calls() {
-        let measured = calls_of(Schedule { calls: 10_001, ..Schedule::UNBOUNDED }, 3, || Ok(())).unwrap();
-        assert_eq!(Vec::from_iter(measured.timelines.iter().map(|it| it.total().count())), [0, 10_001]);
-        assert_eq!((measured.total().calls, measured.total().keys), (10_001.0, 30_003.0));
-    }
-
-    #[test]
-    fn the_duration_after_a_warm_up_covers_all_measured_calls() {
-        let schedule = Schedule { warm_up: Duration::from_millis(5), calls: 300, ..Schedule::UNBOUNDED };
-        let measured = calls_of(schedule, 1, || Ok(())).unwrap();
-        let summary = measured.latencies().summary();
-        assert!(measured.duration.as_secs_f64() * 1e6 >= 0.99 * summary.mean_us * 300.0, "{summary:?}");
-    }
-
-    #[test]
-    fn in_an_open_loop_a_stall_delays_every_call_that_was_due_during_it() {
-        let stall = Duration::from_millis(20);
-        let schedule = Schedule { calls: 100, arrivals: Some(Arrivals::fixed(1e5)), ..Schedule::UNBOUNDED };
-        let first = OnceLock::new();
-        let call = || {
-            let stalled = first.get_or_init(Instant::now);
-            while stalled.elapsed() < stall {
-                thread::yield_now();
-            }
-            Ok(())
+    fn the_time_a_lower_limit_or_the_other_thread_ends_a_run() {
+        let stop = Stop::default();
+        assert_eq!(Runner::bounded(&stop, 5, Duration::ZERO).repeat(|_| Ok::<_, ()>(())), Ok(1));
+        let runner = Runner::endless(&stop);
+        let lower = |_| {
+            runner.limit_calls(3);
+            Ok::<_, ()>(())
         };
-        let latencies = calls_of(schedule, 1, call).unwrap().latencies();
-        assert_eq!(latencies.count(), 100);
-        assert!(latencies.quantile(0.01) >= stall - Duration::from_millis(1));
+        assert_eq!(runner.repeat(lower), Ok(3));
+        let [one, other] = [(); 2].map(|()| Runner::endless(&stop));
+        assert_eq!(one.beside(|| one.sleep(Duration::MAX), || 1).unwrap(), (1, false));
+        assert_eq!(other.beside(|| 1, || other.sleep(Duration::MAX)).unwrap(), (false, 1));
     }
 
     #[test]
-    fn an_error_of_one_caller_ends_all() {
-        let calls = AtomicU64::new(0);
-        let call = || match calls.fetch_add(1, Ordering::Relaxed) {
-            100 => Err(Error::Wrong("planted".to_owned())),
-            _ => Ok(()),
+    fn the_clock_starts_when_all_threads_are_ready_and_not_after_an_error_of_one() {
+        let (stop, prepared) = (Stop::default(), AtomicU64::new(0));
+        let runner = Runner::prepared(&stop, Schedule::UNBOUNDED);
+        let work = |_| {
+            prepared.fetch_add(1, Relaxed);
+            runner.await_start()
         };
-        assert_eq!(calls_of(Schedule::UNBOUNDED, 4, call).unwrap_err().to_string(), "planted");
+        let start = || (runner.await_ready(), prepared.load(Relaxed), runner.start());
+        let ((is_ready, threads, begin), begins) = runner.supervise(0..8, work, start).unwrap();
+        assert_eq!((is_ready, threads, begins.unwrap()), (true, 8, vec![begin; 8]));
+
+        let runner = Runner::prepared(&stop, Schedule::UNBOUNDED);
+        let work =
+            |number| if number == 5 { Err(Error::Usage("planted".into())) } else { runner.await_start() };
+        let (is_ready, begins) = runner.supervise(0..8, work, || runner.await_ready()).unwrap();
+        assert_eq!((is_ready, begins.unwrap_err().to_string()), (false, "planted".to_owned()));
     }
 
     #[test]
-    fn a_missing_journal_and_a_doubt_about_the_storage_are_remarks() {
-        let mut storage = Storage::default();
-        storage.missing_journal = Some("It has no journal.".to_owned());
-        storage.doubt = Some("The image is deleted.".to_owned());
-        assert_eq!(
-            remarks_on(&storage),
-            ["It has no journal.", "Cannot tell whether syncs reach a disk. The image is deleted."]
-        );
+    fn a_share_has_the_warm_up_and_then_its_own_calls_until_the_time_is_limited() {
+        let stop = Stop::default();
+        let arrivals = Some(Arrivals::fixed(1e3));
+        let schedule = Schedule { warm_up: 2 * MS, calls: 3, arrivals, ..Schedule::UNBOUNDED };
+        let runner = Runner::prepared(&stop, schedule.clone());
+        let taken = |turns: &mut Turns<'_>, now| std::iter::from_fn(|| turns.take_due(now)).count();
+        let mut turns = runner.share(schedule.clone());
+        assert_eq!((taken(&mut turns, 2 * MS), turns.next_due()), (3, Some(3 * MS)));
+        assert_eq!((taken(&mut turns, 99 * MS), turns.next_due()), (2, None));
+        assert_eq!(taken(&mut runner.share(schedule.clone()), 99 * MS), 5);
+        runner.limit_time();
+        assert_eq!(taken(&mut runner.share(schedule), 99 * MS), 0);
     }
 }

@@ -6,7 +6,7 @@ use crate::measure::units::{bytes, number};
 use crate::measure::{DirectIo, Error, Progress, Result, SpaceNeed, Storage, check_outputs, note};
 use crate::runner::counters::{Counters, memory_bytes};
 use crate::runner::limit::{Ceilings, SLOWER_SHARE};
-use crate::runner::{self, OWNER, Runner};
+use crate::runner::{self, GuardedRunner, OWNER};
 use crate::ssd::report::{DeviceLoad, Ending, Load, MIN_RELIABLE_SECONDS, Report, Settings};
 use crate::ssd::session::Session;
 use crate::ssd::stores::{Readers, Stores};
@@ -35,7 +35,7 @@ pub fn run(arguments: &Arguments) -> Result<(Report, Result<()>)> {
     // No other thread exists yet. An eighth keeps the free memory of all arenas below a 32nd of the memory.
     server_base::allocator::configure(memory_bytes() / 8);
     // This comes before the plan, because it frees the space that a killed run has left.
-    let mut runner = Runner::new(dir, arguments.allow_tmpfs)?;
+    let mut runner = GuardedRunner::new(dir, arguments.allow_tmpfs)?;
     let plan = plan(arguments, &runner)?;
     let mut report = Report { settings: settings(arguments, &plan, &runner), ..Report::new(dir) };
     note(plan.announcement());
@@ -61,7 +61,7 @@ pub fn run(arguments: &Arguments) -> Result<(Report, Result<()>)> {
     Ok((report, result))
 }
 
-fn plan(arguments: &Arguments, runner: &Runner) -> Result<Plan> {
+fn plan(arguments: &Arguments, runner: &GuardedRunner) -> Result<Plan> {
     let guard = &runner.guard;
     let resources = Resources {
         memory_bytes: memory_bytes(),
@@ -80,7 +80,7 @@ fn plan(arguments: &Arguments, runner: &Runner) -> Result<Plan> {
     Ok(plan)
 }
 
-fn settings(arguments: &Arguments, plan: &Plan, runner: &Runner) -> Settings {
+fn settings(arguments: &Arguments, plan: &Plan, runner: &GuardedRunner) -> Settings {
     let resources = runner.machine.resources.clone();
     let quota = resources.quota_cpus.map(|cpus| format!("{} CPUs", number(cpus)));
     Settings {

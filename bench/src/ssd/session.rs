@@ -6,7 +6,7 @@ use crate::load::job::values::scramble;
 use crate::runner::counters::{Counters, ratio};
 use crate::runner::limit::{Ceilings, Evidence, Finding, Limit, Traffic, Work};
 use crate::runner::series::{Fall, Trend};
-use crate::runner::{Measured, Runner, Schedule};
+use crate::runner::{GuardedRunner, Measured, Schedule};
 use crate::ssd::Plan;
 use crate::ssd::report::{Load, Row};
 
@@ -20,7 +20,7 @@ const KEPT_BYTES: u64 = 256 << 20;
 
 pub(super) struct Session<'a> {
     pub(super) plan: &'a Plan,
-    pub(super) runner: Runner,
+    pub(super) runner: GuardedRunner,
     pub(super) ceilings: Ceilings,
     /// Each with its callers' runnable share. Their limits are named at the end, when all ceilings are known.
     pub(super) rows: Vec<(Row, f64)>,
@@ -30,7 +30,7 @@ pub(super) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn new(plan: &'a Plan, runner: Runner) -> Session<'a> {
+    pub(super) fn new(plan: &'a Plan, runner: GuardedRunner) -> Session<'a> {
         let begun = base::text::since_epoch().saturating_sub(runner.machine.elapsed());
         let (seed, begun) = (begun.as_nanos() as u64, begun.as_secs_f64());
         Session { plan, runner, ceilings: Ceilings::default(), rows: Vec::new(), begun, seed }

@@ -386,7 +386,7 @@ fn evict(dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runner::Runner;
+    use crate::runner::GuardedRunner;
     use crate::ssd::tests::plan;
 
     #[test]
@@ -395,7 +395,7 @@ mod tests {
         let plan = plan("--max-time 168h --stores 1 --space 64MiB --write 1TiB", 1 << 30).unwrap();
         let mut spent = plan.clone();
         spent.write_bytes = 0;
-        let mut session = Session::new(&plan, Runner::new(dir.path(), true).unwrap());
+        let mut session = Session::new(&plan, GuardedRunner::new(dir.path(), true).unwrap());
         let mut create = |name| Stores::create(&mut session, name, 256, 1, Duration::ZERO).unwrap().unwrap();
         let (mut stores, mut written) = (create("stores"), create("writes"));
         stores.age(&mut session, Duration::ZERO).unwrap();
@@ -412,7 +412,7 @@ mod tests {
     fn the_shortest_reads_of_the_smallest_store_come_from_the_device() {
         let dir = tempfile::tempdir().unwrap();
         let plan = plan("--stores 1 --space 64MiB --write 1TiB", 1 << 30).unwrap();
-        let mut session = Session::new(&plan, Runner::new(dir.path(), true).unwrap());
+        let mut session = Session::new(&plan, GuardedRunner::new(dir.path(), true).unwrap());
         let mut stores =
             Stores::create(&mut session, "stores", 64 << 10, 1, Duration::ZERO).unwrap().unwrap();
         assert_eq!(stores.age(&mut session, Duration::ZERO).unwrap().keys.min(32), 32);

@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 
 use base::threads::lock;
 use bench::measure::{AlignedBuffer, BLOCK, PauseMonitor, Progress, Stop};
+use bench::runner::Runner;
 use rustix::fs::{FallocateFlags, fallocate};
 use wal::{Access, DepthPolicy, Io, Method, OsIo, Overlap, Overwriting, WriteDepth};
 
 use super::summary::Span;
-use crate::runner::{Runner, check_full_write, scramble};
+use crate::writes::{check_full_write, scramble};
 
 /// etcd's `--backend-batch-interval`, in seconds. It counts from the end of the previous commit.
 pub(super) const COMMIT_INTERVAL: f64 = 0.1;
@@ -79,7 +80,7 @@ impl Clock<'_> {
         end: f64,
     ) -> io::Result<Vec<Span>> {
         let time = Duration::try_from_secs_f64((end - self.now()).max(0.0)).unwrap_or(Duration::MAX);
-        let (runner, spans) = (Runner::new(self.stop, count as u64, time), Mutex::new(Vec::new()));
+        let (runner, spans) = (Runner::bounded(self.stop, count as u64, time), Mutex::new(Vec::new()));
         runner.in_threads(writers, |mut write| {
             runner.repeat(|_| {
                 let from = self.now();

@@ -13,6 +13,7 @@ use base::host::{Cgroups, IoLimit};
 use base::threads::lock;
 use bench::measure::disks::DeviceStack;
 use bench::measure::{Arrivals, BLOCK, Error, PauseMonitor, Result, Stop, Storage, WorkDir, read_trimmed};
+use bench::runner::Runner;
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
 use super::load::{COMMIT_INTERVAL, Clock, Files, SEGMENT_BYTES, WriteSlots};
@@ -23,7 +24,6 @@ use crate::honesty::Plausibility;
 use crate::member_calls;
 use crate::neighbors::Neighbors;
 use crate::phase::Cost;
-use crate::runner::Runner;
 
 /// The multiple of the normal load, as headroom for a rollout, a failing rack or a starting API server.
 const SPEED: f64 = 2.0;

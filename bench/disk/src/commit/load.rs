@@ -1,20 +1,21 @@
 //! The log under test, and the closed and open loops that write to it.
 
+use std::collections::VecDeque;
 use std::mem;
-use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use base::threads::lock;
 use bench::measure::{Arrivals, Error, Latencies, Progress, Result, ScratchDir, Stop, Timeline};
+use bench::runner::{POLL_INTERVAL, Runner, Schedule, Turns};
 use bytes::{BufMut, BytesMut};
 use wal::{Entry, HardState, Metadata, Method, OsIo, Position, Wal};
 
 use super::series::Series;
 use super::{Point, RECORD_BYTES};
 use crate::phase::Cost;
-use crate::runner::{Runner, noise, sync_file_system};
+use crate::writes::{noise, sync_file_system};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Load {
@@ -22,6 +23,19 @@ pub(crate) enum Load {
     Writers(usize),
     /// Open loop: records arrive at random times at this rate.
     PerSecond(f64),
+}
+
+impl Load {
+    /// `time` is that of `runner`.
+    fn observe(self, runner: &Runner<'_>, time: Duration, log: &mut impl Log) -> Observed {
+        match self {
+            Load::Writers(count) => closed_loop(count, runner.share(Schedule::UNBOUNDED), log),
+            Load::PerSecond(rate) => {
+                let arrivals = Some(Arrivals::poisson(rate, SEED));
+                open_loop(runner.share(Schedule { arrivals, ..Schedule::UNBOUNDED }), time, log)
+            }
+        }
+    }
 }
 
 /// The observations of the writer thread.
@@ -49,7 +63,7 @@ impl Observed {
         // After an early stop, the records in flight had no time to complete.
         let until = if self.stopped_early { self.took.saturating_sub(grace) } else { time };
         let offered = match self.stopped_early {
-            true => arrivals(rate, until).count() as u64,
+            true => Arrivals::poisson(rate, SEED).take_while(|&at| at < until).count() as u64,
             false => self.offered,
         };
         let late = self.late.iter().filter(|(at, _)| *at > until + grace).map(|(_, count)| count);
@@ -61,18 +75,12 @@ impl Observed {
 
 /// Progress is updated only this often, to keep it off the hot path.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a waiting thread checks for Ctrl-C.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Every run uses the same arrival times.
 const SEED: u64 = 11;
 /// Added to [`grace`], because threads wake up late even if syncs are free.
 const GRACE: Duration = Duration::from_millis(1);
 /// After the last arrival, pending records get the duration of the run to complete, but at least this long.
 const MIN_DRAIN_TIME: Duration = Duration::from_secs(2);
-
-fn arrivals(rate: f64, until: Duration) -> impl Iterator<Item = Duration> {
-    Arrivals::poisson(rate, SEED).take_while(move |&at| at < until)
-}
 
 /// Limits the bytes that one measurement writes. On a faster disk the measurement ends early.
 const MAX_BYTES_PER_SECOND: u64 = 300_000_000;
@@ -178,18 +186,14 @@ impl TestLog {
         let (requests, completions) = (Mailbox::default(), Mailbox::default());
         let before = self.log.stats();
         let mut sync = Latencies::new();
+        let runner = Runner::new(stop, Schedule::lasting(time));
         let writers = || {
-            // Keep the kernel from coalescing timers, which would delay arrivals.
-            let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
             let mut log = CommitThread { requests: &requests, completions: &completions };
-            let observed = match load {
-                Load::Writers(count) => closed_loop(count, time, &mut log),
-                Load::PerSecond(rate) => open_loop(rate, time, &mut log),
-            };
+            let observed = load.observe(&runner, time, &mut log);
             requests.close();
             observed
         };
-        let (committed, observed) = Runner::endless(stop).beside(writers, || {
+        let (committed, observed) = runner.beside(writers, || {
             let result = self.commit_all(time, stop, progress, (&requests, &completions), &mut sync);
             completions.close();
             requests.close();
@@ -285,13 +289,13 @@ impl Log for CommitThread<'_> {
 }
 
 /// Submits a new record for each completion until the time is over.
-fn closed_loop(writers: usize, time: Duration, log: &mut impl Log) -> Observed {
+fn closed_loop(writers: usize, mut turns: Turns<'_>, log: &mut impl Log) -> Observed {
     let mut timeline = Timeline::new();
     let started = log.now();
     let (mut done, mut next) = (Vec::new(), vec![Duration::ZERO; writers]);
     log.submit(&mut next);
     let (mut last, mut completed) = (Duration::ZERO, 0);
-    while last < time {
+    while turns.includes(last) {
         match log.take_completed(&mut done, POLL_INTERVAL) {
             Received::Closed => break,
             Received::Nothing => continue,
@@ -309,9 +313,9 @@ fn closed_loop(writers: usize, time: Duration, log: &mut impl Log) -> Observed {
 }
 
 /// Submits records on schedule, however many are pending. Completions arrive in submission order.
-fn open_loop(rate: f64, time: Duration, log: &mut impl Log) -> Observed {
+fn open_loop(mut turns: Turns<'_>, time: Duration, log: &mut impl Log) -> Observed {
     let mut timeline = Timeline::new();
-    let mut schedule = arrivals(rate, time).peekable();
+    let mut pending = VecDeque::new();
     let started = log.now();
     let (mut batch, mut due, mut late) = (Vec::new(), Vec::new(), Vec::new());
     let (mut offered, mut completed, mut last, mut stopped_early) = (0, 0, time, false);
@@ -319,13 +323,12 @@ fn open_loop(rate: f64, time: Duration, log: &mut impl Log) -> Observed {
     let deadline = time + time.max(MIN_DRAIN_TIME);
     loop {
         let now = log.now() - started;
-        while let Some(at) = schedule.next_if(|&at| at <= now) {
-            due.push(at);
-        }
+        due.extend(std::iter::from_fn(|| turns.take_due(now)));
+        pending.extend(&due);
         offered += due.len() as u64;
         log.submit(&mut due);
-        let until = match schedule.peek() {
-            Some(&next) => next,
+        let until = match turns.next_due() {
+            Some(next) => next,
             None if completed == offered || now >= deadline => break,
             None => deadline,
         };
@@ -335,7 +338,7 @@ fn open_loop(rate: f64, time: Duration, log: &mut impl Log) -> Observed {
             break;
         }
         let now = log.now() - started;
-        for &at in &batch {
+        for at in pending.drain(..batch.len()) {
             timeline.record_at(at, now.saturating_sub(at));
         }
         completed += batch.len() as u64;
@@ -347,7 +350,7 @@ fn open_loop(rate: f64, time: Duration, log: &mut impl Log) -> Observed {
     if !stopped_early {
         // The pending records have waited at least until now. After an early stop their latency is unknown.
         let now = log.now() - started;
-        for at in arrivals(rate, time).skip(completed as usize) {
+        for at in pending {
             timeline.record_at(at, now.saturating_sub(at));
         }
     }
@@ -436,7 +439,6 @@ impl<T> Mailbox<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::VecDeque;
     use std::ops::Range;
 
     use super::*;
@@ -500,6 +502,14 @@ mod tests {
         }
     }
 
+    fn observe(load: Load, time: Duration, log: &mut SimulatedLog) -> Observed {
+        load.observe(&Runner::new(&Stop::default(), Schedule::lasting(time)), time, log)
+    }
+
+    fn open_loop(rate: f64, time: Duration, log: &mut SimulatedLog) -> Observed {
+        observe(Load::PerSecond(rate), time, log)
+    }
+
     fn quantile_ms(observed: &Observed, share: f64) -> f64 {
         (observed.timeline.total().micros(share) / 1e3).round()
     }
@@ -551,7 +561,7 @@ mod tests {
         assert!((450.0..550.0).contains(&quantile_ms(&open, 0.75)) && quantile_ms(&open, 0.99) > 950.0);
         assert_eq!(quantile_ms(&open_loop(2_000.0, 2 * SECOND, &mut log(MS)), 1.0), 2.0);
 
-        let closed = closed_loop(4, 2 * SECOND, &mut stalling());
+        let closed = observe(Load::Writers(4), 2 * SECOND, &mut stalling());
         assert_eq!((closed.completed, closed.took), (4_000, 2 * SECOND));
         assert_eq!([0.99, 1.0].map(|share| quantile_ms(&closed, share)), [1.0, 1_001.0]);
     }

@@ -7,6 +7,7 @@ use std::time::Instant;
 use bench::measure::{
     AlignedBuffer, BLOCK, DeviceCounter, DirectIo, Error, Latencies, Result, Space, Storage,
 };
+use bench::runner::Runner;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
@@ -15,7 +16,6 @@ use super::session::{AFTER_VERDICT, Session, unless_interrupted, update_free_spa
 use super::writers::{Files, Recording, Writers};
 use crate::document::Measurement;
 use crate::endurance::{EndedBy, Endurance, Load, Reads, TestFiles, is_at_rate, last};
-use crate::runner::Runner;
 use crate::stall_monitor::StallMonitor;
 
 const FILL_WRITERS: usize = 4;

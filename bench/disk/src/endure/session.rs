@@ -19,8 +19,8 @@ use crate::check::Plan;
 use crate::document::Measurement;
 use crate::endurance::{EndedBy, Level, Load, LoadResult, Sample, cache_end, last, rate};
 use crate::phase::Cost;
-use crate::runner::sync_file_system;
 use crate::stall_monitor::StallMonitor;
+use crate::writes::sync_file_system;
 
 pub(super) const AFTER_VERDICT: &str = "using up what came back during the verdict";
 const SPACE_INTERVAL: Duration = Duration::from_millis(200);

@@ -11,18 +11,20 @@ use std::time::{Duration, Instant};
 
 use base::files::DirectAccess;
 use base::threads::lock;
-use bench::measure::{DeviceCounter, DirectIo, Error, Latencies, Result, Stop};
+use bench::measure::{Arrivals, DeviceCounter, DirectIo, Error, Latencies, Result, Stop};
+use bench::runner::{Runner, Schedule};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
 
 use crate::endurance::{EndedBy, Load, MIN_SAMPLE_SHARE, Sample, last};
-use crate::runner::{Data, POLL_INTERVAL, Runner};
+use crate::writes::Data;
 
 /// The random bytes of all writers of a load. Those of small writes should fit into the CPU's cache.
 const DATA_BYTES: u64 = 1 << 20;
 const FILL_DATA_BYTES: u64 = 64 << 20;
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 pub(super) struct Writers<'a> {
     dir: &'a Path,
@@ -82,8 +84,10 @@ impl<'a> Writers<'a> {
         let all_writes = if load == Load::Fill { files.bytes() / write_bytes } else { u64::MAX };
         // What the device gets counts against the budget: on btrfs, the metadata is many times a small write.
         let counter = DeviceCounter::start(dir);
-        let mut runner = Runner::new(stop, all_writes.min(budget_bytes / write_bytes), Duration::MAX);
-        runner.rate = writes_per_second;
+        let calls = all_writes.min(budget_bytes / write_bytes);
+        // A disk that has completed no write has a rate of 0.
+        let arrivals = writes_per_second.map(|rate| Arrivals::fixed(rate.max(f64::MIN_POSITIVE)));
+        let runner = Runner::new(stop, Schedule { calls, arrivals, ..Schedule::UNBOUNDED });
         let completions: Vec<Mutex<Completions>> = self.writers.iter().map(|_| Mutex::default()).collect();
         let collect = || completions.iter().map(|one| std::mem::take(&mut *lock(one))).collect();
         let write = |(writer, completions): (&mut Writer<'_>, &Mutex<Completions>)| {
@@ -96,10 +100,10 @@ impl<'a> Writers<'a> {
             })
         };
         let supervise = || {
-            while runner.sleep((runner.elapsed() / 50).clamp(MIN_POLL_INTERVAL, POLL_INTERVAL)) {
+            while runner.sleep((runner.elapsed() / 50).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)) {
                 recording.add(collect());
                 let other_bytes = counter.max_written_bytes().saturating_sub(runner.begun() * write_bytes);
-                runner.lower_limit(budget_bytes.saturating_sub(other_bytes) / write_bytes);
+                runner.limit_calls(budget_bytes.saturating_sub(other_bytes) / write_bytes);
                 if let ended_by @ Some(_) = poll(recording, runner.elapsed())? {
                     return Ok(ended_by);
                 }
@@ -107,13 +111,13 @@ impl<'a> Writers<'a> {
             stop.check().map(|()| None)
         };
         let writers = self.writers.iter_mut().zip(&completions);
-        let (ended_by, writes) = runner.beside(|| runner.in_threads(writers, write), supervise)?;
+        let (ended_by, writes) = runner.supervise(writers, write, supervise)?;
         // Another sample could change the level that has ended the load.
         if !matches!(ended_by, Ok(Some(EndedBy::Done))) {
             recording.add(collect());
             recording.sample();
         }
-        let writes = writes.map_err(Error::io("write in", dir))?;
+        let writes: u64 = writes.map_err(Error::io("write in", dir))?.into_iter().sum();
         self.budget_bytes =
             budget_bytes.saturating_sub(counter.max_written_bytes().max(writes * write_bytes));
         Ok(ended_by?.unwrap_or(if writes == all_writes { EndedBy::Done } else { EndedBy::Budget }))

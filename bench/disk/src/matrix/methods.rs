@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio_uring::buf::BoundedBuf;
 use wal::{Method, RingSync, RingWriter};
 
-use crate::runner::check_full_write;
+use crate::writes::check_full_write;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 use base::files::DirectAccess;
 use bench::measure::units::micros;
 use bench::measure::{Latencies, Result, Stop, note};
+use bench::runner::Runner;
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
@@ -30,7 +31,7 @@ use rustix::io::Errno;
 use wal::OsIo;
 
 use super::phase::{Context, Cost, Settings};
-use crate::runner::noise;
+use crate::writes::noise;
 pub(crate) use methods::WriteMethod;
 use methods::{Bounds, Visit, Writer};
 pub(crate) use results::{Cell, Extents, Matrix, ProbePick};
@@ -62,20 +63,18 @@ pub(crate) fn run(context: &Context) -> Result<Matrix> {
     let scratch = context.dir.scratch_dir("matrix")?;
     let probe = wal::probe(scratch.path(), &OsIo::new(), Instant::now);
     let mut all = Rounds::prepare(scratch.path(), ChaCha8Rng::seed_from_u64(SEED));
-    let started = Instant::now();
-    let time = settings.scaled(TIME);
-    let max = rounds(settings);
-    let mut done = 0;
+    let (time, max) = (settings.scaled(TIME), rounds(settings));
+    let visit_time = time / (MIN_ROUNDS * all.cell_samples.len()) as u32;
     // A slow disk gets fewer rounds, but at least one.
-    while done < max && (done == 0 || started.elapsed() < time) {
-        let visit_time = time / (MIN_ROUNDS * all.cell_samples.len()) as u32;
-        all.round(done, visit_time, &context.stop)?;
-        done += 1;
-        if done == 1 || done % 10 == 0 {
-            note(format_args!("matrix: {done} of up to {max} rounds"));
-        }
-    }
-    let mut matrix = Matrix { seed: SEED, rounds: done, cells: all.results(), picked: None };
+    let done = Runner::bounded(&context.stop, max as u64, time).repeat(|round| {
+        all.round(round as usize, visit_time, &context.stop).map(|()| {
+            if round == 0 || round % 10 == 9 {
+                note(format_args!("matrix: {} of up to {max} rounds", round + 1));
+            }
+        })
+    })?;
+    context.stop.check()?;
+    let mut matrix = Matrix { seed: SEED, rounds: done as usize, cells: all.results(), picked: None };
     matrix.picked = Some(ProbePick::of(&probe, &matrix));
     if let Some(best) = matrix.measured(Extents::Written, WriteMethod::DirectDsync, 4096) {
         note(format_args!("matrix: 4 KiB, written space, direct-dsync: {}", micros(best.median_us)));

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::overtime::{Finding, OverTime};
 use crate::phase::{Context, Cost, Settings};
-use crate::runner::sync_file_system;
+use crate::writes::sync_file_system;
 use member::Member;
 pub(crate) use member::serve_if_member;
 

@@ -19,7 +19,7 @@ use wal::{Access, File, Io, Method, OsIo};
 
 use crate::Outcome;
 use crate::phase::log_method;
-use crate::runner::check_full_write;
+use crate::writes::check_full_write;
 
 /// Options of `graven-disk watch`.
 #[derive(Args, Clone, Debug)]

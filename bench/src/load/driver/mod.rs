@@ -1,4 +1,5 @@
-//! Runs a scenario on one thread, in a closed or an open loop, and records the results.
+//! The event loop of one thread of a run on a cluster. It gives each call that is due to a scenario, and records the
+//! results.
 
 #[cfg(test)]
 mod tests;
@@ -14,7 +15,7 @@ use crate::calls;
 use crate::client::{Client, Event, Events, Failure, Outcome};
 use crate::error::Result;
 use crate::measure::{Stop, cpu};
-use crate::runner::{CATCH_UP_TIMEOUT, POLL_INTERVAL, Schedule};
+use crate::runner::{CATCH_UP_TIMEOUT, POLL_INTERVAL, Turns};
 
 /// How often the thread publishes its latencies for the progress line.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,11 +66,10 @@ impl Transport for Client {
 pub(super) struct ThreadShare<'a> {
     /// The limit on operations in flight.
     pub(super) clients: usize,
-    pub(super) schedule: Schedule,
+    pub(super) turns: Turns<'a>,
     pub(super) trace: Option<&'a Trace>,
     /// Waits until all threads are ready, and returns the start of the warm-up.
     pub(super) ready: &'a dyn Fn() -> Result<Instant>,
-    pub(super) stop: &'a Stop,
     pub(super) shown: &'a LiveLatencies,
 }
 
@@ -108,8 +108,9 @@ struct Success {
 pub(super) struct Driver<'a, C> {
     client: &'a mut C,
     scenario: &'a mut dyn Scenario<C>,
-    /// Its schedule has the number of measured operations that are still to be started.
     share: ThreadShare<'a>,
+    /// The start of the warm-up.
+    begin: Instant,
     /// The intended start of each client's current operation.
     intended: Vec<Instant>,
     free: Vec<usize>,
@@ -136,15 +137,17 @@ impl<'a, C: Transport> Driver<'a, C> {
     ) -> Result<ThreadResult> {
         let mut log = Log::new(scenario.kinds(), client.now());
         log.stats.secondary = scenario.secondary();
-        let prepared = scenario.prepare(client, share.stop, &mut log.stats).and_then(|()| (share.ready)());
+        let runner = share.turns.runner;
+        let prepared = scenario.prepare(client, runner.stop, &mut log.stats).and_then(|()| (share.ready)());
         let begin = prepared.inspect_err(|_| scenario.close(client, &mut log))?;
-        log.start = begin + share.schedule.warm_up;
+        log.start = begin + runner.warm_up;
         let mut driver = Driver {
             intended: vec![begin; share.clients],
             free: (0..share.clients).rev().collect(),
             client,
             scenario,
             share,
+            begin,
             backlog: VecDeque::new(),
             connection: 0,
             outstanding: 0,
@@ -153,7 +156,7 @@ impl<'a, C: Transport> Driver<'a, C> {
             lost: None,
             lost_stream: None,
         };
-        let (ending, cpu) = driver.measure(begin)?;
+        let (ending, cpu) = driver.measure()?;
         if driver.scenario.needs_drain() {
             driver.drain()?;
         }
@@ -164,9 +167,8 @@ impl<'a, C: Transport> Driver<'a, C> {
     }
 
     /// Also returns the CPU time after the warm-up.
-    fn measure(&mut self, begin: Instant) -> Result<(Ending, Duration)> {
-        let mut due = self.next_due(begin);
-        let is_open = due.is_some();
+    fn measure(&mut self) -> Result<(Ending, Duration)> {
+        let (begin, is_open) = (self.begin, self.share.turns.is_open_loop());
         let mut events = Events::new();
         let mut cpu_before = cpu::of_thread();
         let mut is_measuring = false;
@@ -177,7 +179,7 @@ impl<'a, C: Transport> Driver<'a, C> {
         self.scenario.start(self.client, begin);
         while !is_open
             && let Some(client) = self.free.pop()
-            && self.admit(begin)
+            && self.share.turns.admit(Duration::ZERO).is_some()
         {
             self.launch(Turn { client, connection: client % self.client.connections(), due: begin });
         }
@@ -187,17 +189,15 @@ impl<'a, C: Transport> Driver<'a, C> {
                 is_measuring = true;
                 cpu_before = cpu::of_thread();
             }
-            while let Some(at) = due.take_if(|at| *at <= now)
-                && self.admit(at)
-            {
+            while let Some(at) = self.share.turns.take_due(now - begin).map(|due| begin + due) {
                 arrived += 1;
                 queued += u64::from(self.free.is_empty());
                 match self.free.pop() {
                     Some(client) => self.launch_anywhere(client, at),
                     None => self.backlog.push_back(at),
                 }
-                due = self.next_due(begin);
             }
+            let due = self.share.turns.next_due().map(|due| begin + due);
             if due.is_none()
                 && !self.backlog.is_empty()
                 && now >= *catch_up_by.get_or_insert(now + CATCH_UP_TIMEOUT)
@@ -205,8 +205,11 @@ impl<'a, C: Transport> Driver<'a, C> {
                 let unsent = self.backlog.drain(..).filter(|at| *at >= self.log.start).count();
                 self.log.stats.add_unsent(unsent as u64);
             }
-            let is_ending =
-                if is_open { due.is_none() && self.backlog.is_empty() } else { !self.may_send(now) };
+            let is_ending = if is_open {
+                due.is_none() && self.backlog.is_empty()
+            } else {
+                !self.share.turns.includes(now - begin)
+            };
             let pending = self.scenario.pending(is_ending);
             if is_ending && self.outstanding + pending == 0 {
                 break Ending::Complete;
@@ -214,7 +217,7 @@ impl<'a, C: Transport> Driver<'a, C> {
             if let Some(why) = self.lost_stream.take().or_else(|| self.all_connections_lost()) {
                 break Ending::Lost(why);
             }
-            if self.share.stop.check().is_err() {
+            if self.share.turns.runner.has_ended() {
                 break Ending::Interrupted;
             }
             let timeout = if is_ending { FINAL_RESPONSE_TIMEOUT } else { IDLE_TIMEOUT };
@@ -253,24 +256,6 @@ impl<'a, C: Transport> Driver<'a, C> {
         };
         self.log.stats.usage.queued = queued as f64 / arrived.max(1) as f64;
         Ok((ending, cpu::of_thread().saturating_sub(cpu_before)))
-    }
-
-    /// `None` in a closed loop.
-    fn next_due(&mut self, begin: Instant) -> Option<Instant> {
-        Some(begin + self.share.schedule.arrivals.as_mut()?.next()?)
-    }
-
-    /// Whether an operation that is due at `at` is still part of the load.
-    fn may_send(&self, at: Instant) -> bool {
-        self.share.trace.and_then(|trace| trace.end.get()).is_none_or(|end| at < *end)
-            && self.share.schedule.includes(at, self.log.start)
-    }
-
-    /// The same, and counts it toward the total, although it may be sent later.
-    fn admit(&mut self, at: Instant) -> bool {
-        let may_send = self.may_send(at);
-        self.share.schedule.calls -= u64::from(may_send && at >= self.log.start);
-        may_send
     }
 
     fn launch_anywhere(&mut self, client: usize, due: Instant) {
@@ -335,7 +320,7 @@ impl<'a, C: Transport> Driver<'a, C> {
                 Some(due) => self.launch_anywhere(client, due),
                 None => self.free.push(client),
             }
-        } else if !is_lost && self.admit(at) {
+        } else if !is_lost && self.share.turns.admit(at - self.begin).is_some() {
             // The next operation starts when the response was read, so the load generator's own delay counts as
             // latency.
             self.launch(Turn { client, connection: event.connection, due: at });

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::*;
 use crate::load::End;
 use crate::measure::Arrivals;
+use crate::runner::{Runner, Schedule};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -59,13 +60,13 @@ impl Scenario<Server> for Calls {
 
 /// Runs a load with a warm-up of one second. The stall begins one second after the warm-up.
 fn run(clients: usize, arrivals: Option<Arrivals>, end: End, stall: Duration) -> ThreadResult {
-    let begin = Instant::now();
+    let (stop, schedule) = (Stop::default(), Schedule { warm_up: SECOND, arrivals, ..end.schedule() });
+    let runner = Runner::prepared(&stop, schedule.clone());
+    let begin = runner.start();
     let stall_at = begin + 2 * SECOND;
     let mut server = Server { now: begin, stall: stall_at..stall_at + stall, calls: VecDeque::new() };
-    let schedule = Schedule { warm_up: SECOND, arrivals, ..end.schedule() };
-    let (ready, stop, shown) = (&|| Ok(begin), &Stop::default(), &LiveLatencies::default());
-    Driver::run(&mut server, &mut Calls, ThreadShare { clients, schedule, trace: None, ready, stop, shown })
-        .unwrap()
+    let (turns, ready, shown) = (runner.share(schedule), &|| Ok(begin), &LiveLatencies::default());
+    Driver::run(&mut server, &mut Calls, ThreadShare { clients, turns, trace: None, ready, shown }).unwrap()
 }
 
 /// The median, the p90 and the maximum latency, in milliseconds.

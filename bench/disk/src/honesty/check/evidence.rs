@@ -11,9 +11,9 @@ use bench::measure::{
     AlignedBuffer, BLOCK, DirLocation, DirectIo, Error, Latencies, Result, Root, Stop, Storage, printable,
     virtualization,
 };
+use bench::runner::Runner;
 
 use super::judge::micros;
-use crate::runner::{Runner, timed};
 
 #[derive(Clone, Debug)]
 pub(super) struct Evidence {
@@ -278,7 +278,7 @@ pub(super) fn run(dir: &Path, time: Duration, stop: &Stop, evidence: &Evidence) 
     }
     file.sync_all().map_err(fail())?;
     let median = |time, call: &mut dyn FnMut(u64) -> std::io::Result<()>| {
-        Runner::new(stop, MAX_SAMPLES, time).measure("write", &path, call).map(|all| all.quantile(0.5))
+        Runner::bounded(stop, MAX_SAMPLES, time).measure("write", &path, call).map(|all| all.quantile(0.5))
     };
     let copy = median(time, &mut |at| file.write_all_at(block.as_slice(), at % BLOCKS * BLOCK as u64))?;
     file.sync_all().map_err(fail())?;
@@ -297,7 +297,7 @@ pub(super) fn run(dir: &Path, time: Duration, stop: &Stop, evidence: &Evidence) 
     let switches_before = context_switches();
     for _ in 0..SLICES {
         counted.idle.measure_during(counts, || stop.sleep(time / (4 * SLICES as u32)))?;
-        let slice = |time| Runner::new(stop, MAX_SAMPLES / SLICES, time / SLICES as u32);
+        let slice = |time| Runner::bounded(stop, MAX_SAMPLES / SLICES, time / SLICES as u32);
         counted.syncs.measure_during(counts, || {
             slice(time).measure("write", &path, |_| {
                 let at = both.count();
@@ -308,9 +308,9 @@ pub(super) fn run(dir: &Path, time: Duration, stop: &Stop, evidence: &Evidence) 
                 }
                 // Change the contents every time, so that no layer can skip the write.
                 block.as_mut_slice()[..8].copy_from_slice(&(at + 1).to_le_bytes());
-                timed(&mut both, || {
-                    timed(&mut writes, || file.write_all_at(block.as_slice(), 0))?;
-                    timed(&mut syncs, || file.sync_data())
+                both.time(|| {
+                    writes.time(|| file.write_all_at(block.as_slice(), 0))?;
+                    syncs.time(|| file.sync_data())
                 })
             })
         })?;

@@ -12,7 +12,7 @@ use wal::{Access, Io, Method, OsIo};
 
 use super::plan::{Lane, Pattern, Sync, mix};
 use super::protocol::Ack;
-use crate::runner::check_full_write;
+use crate::writes::check_full_write;
 
 pub(crate) struct LaneWriter {
     pub(crate) lane: Lane,

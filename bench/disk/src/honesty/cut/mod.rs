@@ -36,9 +36,9 @@ use std::{fs, io};
 
 use bench::measure::units::{bytes, number};
 use bench::measure::{Error, Result, Stop, Storage, guard, note, parse_duration, print_line};
+use bench::runner::{POLL_INTERVAL, Runner};
 use clap::Args;
 
-use crate::runner::{POLL_INTERVAL, Runner};
 use lane::LaneWriter;
 use plan::Plan;
 use protocol::Run;
@@ -127,7 +127,7 @@ pub(crate) fn write(arguments: &WriteArguments) -> Result<()> {
         print_line(format_args!("unfit: {reason}"));
     }
     print_line(format_args!("{name} is writing: cut the power whenever you like, then verify"));
-    let runner = Runner::new(&stop, u64::MAX, arguments.duration.unwrap_or(Duration::MAX));
+    let runner = Runner::bounded(&stop, u64::MAX, arguments.duration.unwrap_or(Duration::MAX));
     run_lanes(writers, &reporter, &runner).map_err(|error| {
         // Treat it like a power cut: the acknowledged writes must still exist.
         let writes = reporter.recorded();
@@ -164,7 +164,7 @@ fn prepare(
 }
 
 /// Runs the lanes until one fails or the run ends. An error names its lane.
-fn run_lanes(writers: Vec<LaneWriter>, reporter: &Reporter, runner: &Runner<'_>) -> io::Result<u64> {
+fn run_lanes(writers: Vec<LaneWriter>, reporter: &Reporter, runner: &Runner<'_>) -> io::Result<()> {
     let run_lane = |mut writer: LaneWriter| {
         let mut sequence = 0;
         runner.repeat(|_| {
@@ -189,7 +189,7 @@ fn run_lanes(writers: Vec<LaneWriter>, reporter: &Reporter, runner: &Runner<'_>)
         // A lane may be waiting for the witness.
         reporter.stop();
     };
-    runner.beside(|| runner.in_threads(writers, run_lane), supervise).map_err(std::io::Error::other)?.1
+    runner.supervise(writers, run_lane, supervise).map_err(io::Error::other)?.1.map(drop)
 }
 
 fn host() -> String {
