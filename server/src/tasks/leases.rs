@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
-use peers::{Request, Response};
+use peers::Request;
 use state::kv::Operation;
 use state::lease::{CheckpointMode, ExpiredLease, RevocationPacer, checkpoint_interval};
 use tokio::sync::watch;
@@ -103,22 +103,20 @@ pub(crate) fn clear_checkpoints_before_stop(member: &Arc<Member>) {
         return;
     };
     let leader = Arc::clone(member);
-    member.tasks.wait_for(async move {
-        let versions = leader.request_voters(&Request::get("/version"), leader.election_timeout()).await;
-        clear_checkpoints_beside_etcd(&leader, term, versions).await;
-    });
+    member.tasks.wait_for(async move { clear_checkpoints_beside_etcd(&leader, term).await });
 }
 
-/// Clears the leader's checkpoints if its successor `to` has become etcd.
+/// The same before a transfer. Not only `to` matters, because it may fail before it has learned of an etcd member.
 pub(crate) async fn clear_checkpoints_before_transfer(leader: &Member, to: u64) {
     let is_peer = leader.members().get().others(leader.member_id()).any(|peer| peer.id == to);
-    let Some(term) = term_with_checkpoints(leader).filter(|_| is_peer) else { return };
-    let version = leader.request_peer(to, Request::get("/version"), leader.election_timeout()).await;
-    clear_checkpoints_beside_etcd(leader, term, vec![(to, version)]).await;
+    if let Some(term) = term_with_checkpoints(leader).filter(|_| is_peer) {
+        clear_checkpoints_beside_etcd(leader, term).await;
+    }
 }
 
-/// An etcd leader would renew a lease only for the TTL of its checkpoint. `versions` are newer than the last poll.
-async fn clear_checkpoints_beside_etcd(leader: &Member, term: u64, versions: Vec<(u64, Option<Response>)>) {
+/// An etcd leader would renew a lease only for the TTL of its checkpoint. A voter may have become etcd since the last poll.
+async fn clear_checkpoints_beside_etcd(leader: &Member, term: u64) {
+    let versions = leader.request_voters(&Request::get("/version"), leader.election_timeout()).await;
     for (id, response) in versions {
         if let Some(response) = response {
             leader.members().set_release(id, crate::version::etcd_release_of(&response));

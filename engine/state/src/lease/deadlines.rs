@@ -43,11 +43,19 @@ impl Lease {
         self.expiry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The remaining TTL to record, if a checkpoint is due. An expired lease needs none.
+    /// A caller reads `now` before it gets the lock, so a later scan may already have proposed the revocation.
+    fn is_expired(&self, expiry: Instant, now: Instant) -> bool {
+        expiry <= now || self.check_at > Some(expiry)
+    }
+
+    /// The remaining TTL to record, if a checkpoint is due. An expired lease needs none. But its old one is cleared,
+    /// because the next leader may find the lease before its revocation.
     fn due(&self, mode: CheckpointMode, now: Instant) -> Option<i64> {
         let expiry = (*self.expiry())?;
-        let left = expiry.checked_duration_since(now)?;
-        self.checkpoint.due(mode, self.ttl, left)
+        if expiry < now && mode == CheckpointMode::Kept {
+            return None;
+        }
+        self.checkpoint.due(mode, self.ttl, expiry.saturating_duration_since(now))
     }
 }
 
@@ -165,7 +173,7 @@ impl Deadlines {
         let current = (*expiry)?;
         let renewed = now + seconds(lease.ttl);
         // The queue stays as it is, which is right only if the deadline does not move to an earlier time.
-        if current <= now || renewed < current {
+        if lease.is_expired(current, now) || renewed < current {
             return None;
         }
         *expiry = Some(renewed);
@@ -175,7 +183,7 @@ impl Deadlines {
     pub(super) fn renew(&mut self, id: i64, now: Instant) -> Renewal {
         let Some(term) = self.term else { return Renewal::NotPrimary };
         let Some(lease) = self.leases.get_mut(&id) else { return Renewal::Unknown };
-        let is_expired = lease.expiry().is_some_and(|at| at <= now);
+        let is_expired = lease.expiry().is_some_and(|at| lease.is_expired(at, now));
         fault!(Mutant::RevokedLeaseRenewed, let is_expired = false);
         if is_expired {
             return Renewal::Expiring;
@@ -453,6 +461,27 @@ mod tests {
         assert!(!d.revoked(7));
         assert_eq!(d.renew(7, end), Renewal::Unknown);
         assert!(d.expired(500, end + 10 * SECOND).is_empty());
+    }
+
+    #[test]
+    fn a_renewal_that_a_scan_has_overtaken_is_too_late() {
+        let start = Instant::now();
+        let mut d = leader(start);
+        d.granted(7, 8, start);
+        assert_eq!(d.renew(7, start), Renewal::Renewed(8));
+        assert_eq!(d.expired(1, start + 8 * SECOND), [7]);
+        assert_eq!(d.renew_in_place(7, start + 7 * SECOND), None);
+        assert_eq!(d.renew(7, start + 7 * SECOND), Renewal::Expiring);
+    }
+
+    #[test]
+    fn the_checkpoint_of_an_expired_lease_is_cleared_but_not_updated() {
+        let start = Instant::now();
+        let mut d = leader(start);
+        d.granted(7, 60, start);
+        d.checkpointed(7, 20);
+        let outdated = |mode| d.outdated(mode, start + 61 * SECOND);
+        assert_eq!((outdated(CheckpointMode::Cleared), outdated(CheckpointMode::Kept)), (vec![7], vec![]));
     }
 
     #[test]

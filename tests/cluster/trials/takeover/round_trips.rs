@@ -156,10 +156,7 @@ pub(super) async fn with_a_lease(programs: &Programs) -> anyhow::Result<()> {
     for turn in 1..=3 {
         let member = &mut cluster[(leader + turn) % 3];
         if turn == 1 { member.kill() } else { member.terminate().await.map(drop) }?;
-        programs.export(member, &[]).await?;
-        member.unset_flag("--reported-version");
-        programs.start_etcd(member)?;
-        serving(member).await?;
+        go_back(programs, member).await?;
     }
     cluster.put("after", "1").await?;
     for n in 0..3 {
@@ -212,16 +209,35 @@ pub(super) async fn with_a_new_etcd(programs: &Programs) -> anyhow::Result<()> {
 pub(super) async fn with_a_transfer_to_etcd(programs: &Programs) -> anyhow::Result<()> {
     let (mut cluster, leader) = graven_with_a_checkpoint(programs).await?;
     let follower = (leader + 1) % 3;
-    let member = &mut cluster[follower];
-    member.kill()?;
-    programs.export(member, &[]).await?;
-    member.unset_flag("--reported-version");
-    programs.start_etcd(member)?;
-    serving(member).await?;
+    cluster[follower].kill()?;
+    go_back(programs, &mut cluster[follower]).await?;
     cluster.move_leader(follower).await?;
     first_renewal_grants_whole_ttl(&cluster[follower]).await?;
     println!("an etcd that gets the leadership renews a lease that had a checkpoint");
     close_checked(cluster)
+}
+
+/// A follower goes back, the other one gets the leadership, and both Graven members are killed before their next poll.
+pub(super) async fn with_a_transfer_beside_etcd(programs: &Programs) -> anyhow::Result<()> {
+    let (mut cluster, leader) = graven_with_a_checkpoint(programs).await?;
+    let (etcd, successor) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster[etcd].kill()?;
+    go_back(programs, &mut cluster[etcd]).await?;
+    cluster.move_leader(successor).await?;
+    cluster[successor].kill()?;
+    cluster[leader].kill()?;
+    go_back(programs, &mut cluster[leader]).await?;
+    first_renewal_grants_whole_ttl(&cluster[etcd]).await?;
+    println!("an etcd that follows a transfer renews a lease that had a checkpoint");
+    close_checked(cluster)
+}
+
+/// Starts etcd in the place of a Graven member that has ended.
+async fn go_back(programs: &Programs, member: &mut Member) -> anyhow::Result<()> {
+    programs.export(member, &[]).await?;
+    member.unset_flag("--reported-version");
+    programs.start_etcd(member)?;
+    serving(member).await
 }
 
 async fn first_renewal_grants_whole_ttl(member: &Member) -> anyhow::Result<()> {
