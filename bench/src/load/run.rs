@@ -230,9 +230,9 @@ fn thread(plan: &Plan, number: usize, runner: &Runner<'_>, shown: &LiveLatencies
     let usage = || (Instant::now(), cpu::of_thread(), cpu::wait_of_thread());
     let before = Cell::new(usage());
     let ready = &|| runner.await_start().inspect(|_| before.set(usage()));
-    let (clients, turns) =
+    let (clients, schedule) =
         (plan.share(number, plan.clients), runner.share(plan.schedule(number, plan.threads)));
-    let share = ThreadShare { clients, turns, trace: plan.trace.as_deref(), ready, shown };
+    let share = ThreadShare { clients, schedule, trace: plan.trace.as_deref(), ready, shown };
     let mut result = match snapshots {
         Some(load) => Streams::run(&mut Client::connect(&plan.target, load.streams as usize)?, load, share)?,
         None => {

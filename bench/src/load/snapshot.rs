@@ -29,7 +29,7 @@ use crate::calls::wait;
 use crate::client::{Client, Event, Events, Failure, Method, Outcome, StreamId, Target};
 use crate::error::{Error, Result};
 use crate::measure::{cpu, parse_duration_or_zero, units};
-use crate::runner::{POLL_INTERVAL, Turns};
+use crate::runner::{POLL_INTERVAL, ThreadSchedule};
 
 /// Snapshot streams, optionally with concurrent puts.
 #[derive(Args, Clone, Debug)]
@@ -163,7 +163,7 @@ impl Scenario for BackgroundPuts {
 pub(super) struct Streams<'a> {
     client: &'a mut Client,
     load: &'a SnapshotLoad,
-    turns: Turns<'a>,
+    schedule: ThreadSchedule<'a>,
     /// The start of the warm-up.
     begin: Instant,
     readers: Vec<Option<Reader>>,
@@ -187,8 +187,8 @@ impl<'a> Streams<'a> {
         load: &'a SnapshotLoad,
         share: ThreadShare<'a>,
     ) -> Result<ThreadResult> {
-        let ThreadShare { turns, ready, shown, .. } = share;
-        let (runner, begin) = (turns.runner, ready()?);
+        let ThreadShare { schedule, ready, shown, .. } = share;
+        let (runner, begin) = (schedule.runner, ready()?);
         let mut log = Log::new(load.kinds(), begin + runner.warm_up);
         log.stats.headline = Some(SNAPSHOT);
         let (first, mut events) = (log.start + load.alone, Events::new());
@@ -196,7 +196,8 @@ impl<'a> Streams<'a> {
             wait(client, first.min(Instant::now() + POLL_INTERVAL), &mut events)?;
         }
         let readers = (0..load.streams).map(|_| None).collect();
-        let mut streams = Streams { client, load, turns, begin, readers, log, received_bytes: 0, lost: None };
+        let mut streams =
+            Streams { client, load, schedule, begin, readers, log, received_bytes: 0, lost: None };
         let (cpu_before, mut last_response_at) = (cpu::of_thread(), Instant::now());
         let ending = loop {
             if runner.has_ended() {
@@ -232,7 +233,7 @@ impl<'a> Streams<'a> {
             let now = Instant::now();
             if reader.is_none()
                 && self.client.is_alive(connection)
-                && self.turns.admit(now - self.begin).is_some()
+                && self.schedule.admit(now - self.begin).is_some()
             {
                 self.load.running.fetch_add(1, Ordering::Relaxed);
                 let stream = request_snapshot(self.client, connection);
@@ -259,7 +260,7 @@ impl<'a> Streams<'a> {
             }
             Outcome::Ended => std::mem::take(check).end().map(|()| success(SNAPSHOT)),
             Outcome::Failed(Failure::TokenReplaced) => {
-                self.turns.put_back();
+                self.schedule.put_back();
                 Ok(())
             }
             Outcome::Failed(failure) => {

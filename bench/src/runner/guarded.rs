@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use base::threads::lock;
 
 use super::counters::{self, Counters, Machine};
-use super::{POLL_INTERVAL, Runner, Schedule, Turns, bus_error};
+use super::{POLL_INTERVAL, Runner, Schedule, ThreadSchedule, bus_error};
 use crate::measure::units::{bytes, number, seconds};
 use crate::measure::{
     DirOwner, Latencies, Progress, Reserve, Result, ScratchDir, SpaceGuard, Stop, Storage, Timeline, WorkDir,
@@ -169,7 +169,8 @@ impl GuardedRunner {
         let stages = || callers.stages.as_ref().map_or_else(Vec::new, |stages| stages());
         let mut measured = Measured::default();
         let repeat = |caller: &mut Box<dyn Caller + '_>| {
-            while caller.call().inspect_err(|_| runner.end())?.is_some() && !beside.has_ended() {}
+            runner.begin.wait();
+            while !runner.has_ended() && caller.call().inspect_err(|_| runner.end())?.is_some() {}
             Ok(())
         };
         let monitor = || self.monitor(runner, &bounds, &logs, &stages, &mut measured.series);
@@ -291,20 +292,20 @@ impl Logs {
     fn measure(&self, runner: &Runner<'_>, caller: &mut dyn Caller, number: usize) -> Result<()> {
         let runnable_time = || cpu::of_thread() + cpu::wait_of_thread();
         let runnable_before = runnable_time();
-        let (begin, mut turns) = (runner.await_start()?, runner.turns());
+        let (begin, mut schedule) = (runner.await_start()?, runner.for_thread());
         let mut log = Log {
             start: runner.warm_up,
             done: &self.done[number],
             results: &self.results[number % self.results.len()],
             latencies: Vec::with_capacity(LATENCIES_PER_LOCK),
         };
-        let result = log.record_calls(caller, &mut turns, begin);
+        let result = log.record_calls(caller, &mut schedule, begin);
         let (seconds, runnable) = (begin.elapsed(), runnable_time().saturating_sub(runnable_before));
         let mut results = log.flush();
         results.duration = results.duration.max(seconds.saturating_sub(runner.warm_up));
         results.thread_seconds += seconds.as_secs_f64();
         results.runnable_seconds += runnable.min(seconds).as_secs_f64();
-        results.unsent += turns.unsent;
+        results.unsent += schedule.unsent;
         result
     }
 }
@@ -320,9 +321,14 @@ struct Log<'r> {
 }
 
 impl<'r> Log<'r> {
-    fn record_calls(&mut self, caller: &mut dyn Caller, turns: &mut Turns<'_>, begin: Instant) -> Result<()> {
+    fn record_calls(
+        &mut self,
+        caller: &mut dyn Caller,
+        schedule: &mut ThreadSchedule<'_>,
+        begin: Instant,
+    ) -> Result<()> {
         let mut now = begin.elapsed();
-        while let Some((_, due)) = turns.wait(now)
+        while let Some((_, due)) = schedule.wait(now)
             && let Some(call) = caller.call()?
         {
             now = begin.elapsed();
@@ -419,6 +425,20 @@ mod tests {
             _ => Ok(()),
         };
         assert_eq!(calls_of(Schedule::UNBOUNDED, 4, call).unwrap_err().to_string(), "planted");
+    }
+
+    #[test]
+    fn background_callers_end_with_the_measured_ones_and_their_error_ends_those() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut runner = GuardedRunner::new(dir.path(), true).unwrap();
+        let mut run = |calls, background: fn() -> Result<Option<Call>>| {
+            let mut callers = Callers::from_iter([|| Ok(Some(Call::default()))]);
+            callers.background.push(Box::new(background));
+            runner.run(&mut callers, Schedule { calls, ..Schedule::UNBOUNDED })
+        };
+        assert_eq!(run(100, || Ok(Some(Call::default()))).unwrap().total().calls, 100.0);
+        let error = run(u64::MAX, || Err(Error::Wrong("planted".to_owned()))).unwrap_err();
+        assert_eq!(error.to_string(), "planted");
     }
 
     #[test]

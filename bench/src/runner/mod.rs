@@ -231,7 +231,8 @@ impl<'a> Runner<'a> {
             let _end = EndOnDrop(self);
             let spawn = |worker| thread::Builder::new().spawn_scoped(scope, move || work(worker));
             let threads = workers.into_iter().map(spawn).collect::<io::Result<Vec<_>>>();
-            let threads = threads.map_err(|error| Error::Wrong(format!("cannot start a thread: {error}")))?;
+            let threads = threads
+                .map_err(|error| Error::Wrong(format!("cannot start a thread: {error}: use fewer")))?;
             let own = own();
             self.end();
             let results =
@@ -263,21 +264,21 @@ impl<'a> Runner<'a> {
     }
 
     /// For a thread that makes one blocking call after another. It takes them from those of all threads.
-    pub(crate) fn turns(&self) -> Turns<'_> {
+    pub(crate) fn for_thread(&self) -> ThreadSchedule<'_> {
         let needs_call = self.arrivals.is_none();
-        Turns { runner: self, numbers: 0..0, is_share: false, arrivals: None, needs_call, unsent: 0 }
+        ThreadSchedule { runner: self, numbers: 0..0, is_share: false, arrivals: None, needs_call, unsent: 0 }
     }
 
     /// For an event loop with many calls in flight. It has the calls and the due times of `share`.
-    pub fn share(&self, share: Schedule) -> Turns<'_> {
+    pub fn share(&self, share: Schedule) -> ThreadSchedule<'_> {
         let (numbers, arrivals) = (0..share.calls, share.arrivals.map(Iterator::peekable));
-        Turns { numbers, is_share: true, arrivals, needs_call: false, ..self.turns() }
+        ThreadSchedule { numbers, is_share: true, arrivals, needs_call: false, ..self.for_thread() }
     }
 
     /// Calls `call` with each number that this thread draws, and returns how often. Ctrl-C is no error here.
     pub fn repeat<E>(&self, mut call: impl FnMut(u64) -> Result<(), E>) -> Result<u64, E> {
-        let mut turns = self.turns();
-        std::iter::from_fn(|| turns.wait(self.elapsed())).map(|(number, _)| call(number).map(|()| 1)).sum()
+        let mut own = self.for_thread();
+        std::iter::from_fn(|| own.wait(self.elapsed())).map(|(number, _)| call(number).map(|()| 1)).sum()
     }
 
     /// Like [`Runner::repeat`], but fails after Ctrl-C, and returns the latencies. `what` and `path` are for errors.
@@ -325,20 +326,21 @@ impl Drop for EndOnDrop<'_> {
 }
 
 /// The calls of one thread.
-pub struct Turns<'r> {
+pub struct ThreadSchedule<'r> {
     pub(crate) runner: &'r Runner<'r>,
     /// The numbers of the measured calls that it has reserved.
     numbers: Range<u64>,
+    /// It has its own calls, instead of taking them from those of all threads.
     is_share: bool,
     /// Those of a share.
     arrivals: Option<Peekable<Arrivals>>,
-    /// It makes a measured call even if the run is over.
+    /// It makes a measured call even if the time is over, or the run has ended after its warm-up without Ctrl-C.
     needs_call: bool,
-    /// The measured calls that [`Turns::wait`] has given up.
+    /// The measured calls that [`ThreadSchedule::wait`] has given up.
     pub(crate) unsent: u64,
 }
 
-impl Turns<'_> {
+impl ThreadSchedule<'_> {
     /// Whether it has due times of its own.
     pub(crate) fn is_open_loop(&self) -> bool {
         self.arrivals.is_some()
@@ -396,11 +398,12 @@ impl Turns<'_> {
             let Some(arrivals) = &runner.arrivals else { return Some((self.admit(now)?, now)) };
             let due = lock(arrivals).next().expect("arrivals are endless");
             let number = self.admit(due)?;
-            while let Some(wait) = due.checked_sub(runner.elapsed()).filter(|_| !runner.has_ended()) {
+            let is_wanted = || !runner.has_ended() && number < runner.max_calls.load(Relaxed);
+            while let Some(wait) = due.checked_sub(runner.elapsed()).filter(|_| is_wanted()) {
                 thread::sleep(wait.min(POLL_INTERVAL));
             }
             if now < runner.end_time() + CATCH_UP_TIMEOUT {
-                return (!runner.has_ended()).then_some((number, due));
+                return is_wanted().then_some((number, due));
             }
             self.unsent += u64::from(due >= runner.warm_up);
         }
@@ -437,6 +440,15 @@ mod tests {
             Ok::<_, ()>(())
         };
         assert_eq!(runner.repeat(lower), Ok(3));
+        // The second call would be due in eleven days.
+        let paced =
+            Runner::new(&stop, Schedule { arrivals: Some(Arrivals::fixed(1e-6)), ..Schedule::UNBOUNDED });
+        let lower = || {
+            harness::test_support::wait_until("the second call waits", || paced.begun() == 2);
+            paced.limit_calls(1);
+            paced.await_threads(Duration::MAX)
+        };
+        assert_eq!(paced.beside(|| paced.repeat(|_| Ok::<_, ()>(())), lower).unwrap(), (true, Ok(1)));
         let [one, other] = [(); 2].map(|()| Runner::endless(&stop));
         assert_eq!(one.beside(|| one.sleep(Duration::MAX), || 1).unwrap(), (1, false));
         assert_eq!(other.beside(|| 1, || other.sleep(Duration::MAX)).unwrap(), (false, 1));
@@ -467,10 +479,10 @@ mod tests {
         let arrivals = Some(Arrivals::fixed(1e3));
         let schedule = Schedule { warm_up: 2 * MS, calls: 3, arrivals, ..Schedule::UNBOUNDED };
         let runner = Runner::prepared(&stop, schedule.clone());
-        let taken = |turns: &mut Turns<'_>, now| std::iter::from_fn(|| turns.take_due(now)).count();
-        let mut turns = runner.share(schedule.clone());
-        assert_eq!((taken(&mut turns, 2 * MS), turns.next_due()), (3, Some(3 * MS)));
-        assert_eq!((taken(&mut turns, 99 * MS), turns.next_due()), (2, None));
+        let taken = |own: &mut ThreadSchedule<'_>, now| std::iter::from_fn(|| own.take_due(now)).count();
+        let mut own = runner.share(schedule.clone());
+        assert_eq!((taken(&mut own, 2 * MS), own.next_due()), (3, Some(3 * MS)));
+        assert_eq!((taken(&mut own, 99 * MS), own.next_due()), (2, None));
         assert_eq!(taken(&mut runner.share(schedule.clone()), 99 * MS), 5);
         runner.limit_time();
         assert_eq!(taken(&mut runner.share(schedule), 99 * MS), 0);

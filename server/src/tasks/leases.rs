@@ -24,6 +24,8 @@ const MAX_CHECKPOINTS: usize = 1000;
 const CHECKPOINT_BYTES: usize = 32;
 /// The checkpoints of a lease with this much time left are at least [`IDLE_INTERVAL`] apart.
 const LONG_TTL: Duration = Duration::from_secs(500);
+/// A voter that does not respond delays a transfer or a stop by at most this much.
+const MAX_VERSION_WAIT: Duration = Duration::from_secs(2);
 
 /// On the leader, proposes checkpoints of the remaining TTLs.
 pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
@@ -116,7 +118,8 @@ pub(crate) async fn clear_checkpoints_before_transfer(leader: &Member, to: u64) 
 
 /// An etcd leader would renew a lease only for the TTL of its checkpoint. A voter may have become etcd since the last poll.
 async fn clear_checkpoints_beside_etcd(leader: &Member, term: u64) {
-    let versions = leader.request_voters(&Request::get("/version"), leader.election_timeout()).await;
+    let limit = leader.election_timeout().min(MAX_VERSION_WAIT);
+    let versions = leader.request_voters(&Request::get("/version"), limit).await;
     for (id, response) in versions {
         if let Some(response) = response {
             leader.members().set_release(id, crate::version::etcd_release_of(&response));

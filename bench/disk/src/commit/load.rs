@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use base::threads::lock;
 use bench::measure::{Arrivals, Error, Latencies, Progress, Result, ScratchDir, Stop, Timeline};
-use bench::runner::{POLL_INTERVAL, Runner, Schedule, Turns};
+use bench::runner::{POLL_INTERVAL, Runner, Schedule, ThreadSchedule};
 use bytes::{BufMut, BytesMut};
 use wal::{Entry, HardState, Metadata, Method, OsIo, Position, Wal};
 
@@ -289,13 +289,13 @@ impl Log for CommitThread<'_> {
 }
 
 /// Submits a new record for each completion until the time is over.
-fn closed_loop(writers: usize, mut turns: Turns<'_>, log: &mut impl Log) -> Observed {
+fn closed_loop(writers: usize, mut schedule: ThreadSchedule<'_>, log: &mut impl Log) -> Observed {
     let mut timeline = Timeline::new();
     let started = log.now();
     let (mut done, mut next) = (Vec::new(), vec![Duration::ZERO; writers]);
     log.submit(&mut next);
     let (mut last, mut completed) = (Duration::ZERO, 0);
-    while turns.includes(last) {
+    while schedule.includes(last) {
         match log.take_completed(&mut done, POLL_INTERVAL) {
             Received::Closed => break,
             Received::Nothing => continue,
@@ -313,7 +313,7 @@ fn closed_loop(writers: usize, mut turns: Turns<'_>, log: &mut impl Log) -> Obse
 }
 
 /// Submits records on schedule, however many are pending. Completions arrive in submission order.
-fn open_loop(mut turns: Turns<'_>, time: Duration, log: &mut impl Log) -> Observed {
+fn open_loop(mut schedule: ThreadSchedule<'_>, time: Duration, log: &mut impl Log) -> Observed {
     let mut timeline = Timeline::new();
     let mut pending = VecDeque::new();
     let started = log.now();
@@ -323,11 +323,11 @@ fn open_loop(mut turns: Turns<'_>, time: Duration, log: &mut impl Log) -> Observ
     let deadline = time + time.max(MIN_DRAIN_TIME);
     loop {
         let now = log.now() - started;
-        due.extend(std::iter::from_fn(|| turns.take_due(now)));
+        due.extend(std::iter::from_fn(|| schedule.take_due(now)));
         pending.extend(&due);
         offered += due.len() as u64;
         log.submit(&mut due);
-        let until = match turns.next_due() {
+        let until = match schedule.next_due() {
             Some(next) => next,
             None if completed == offered || now >= deadline => break,
             None => deadline,

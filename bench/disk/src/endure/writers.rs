@@ -85,8 +85,7 @@ impl<'a> Writers<'a> {
         // What the device gets counts against the budget: on btrfs, the metadata is many times a small write.
         let counter = DeviceCounter::start(dir);
         let calls = all_writes.min(budget_bytes / write_bytes);
-        // A disk that has completed no write has a rate of 0.
-        let arrivals = writes_per_second.map(|rate| Arrivals::fixed(rate.max(f64::MIN_POSITIVE)));
+        let arrivals = writes_per_second.map(Arrivals::fixed);
         let runner = Runner::new(stop, Schedule { calls, arrivals, ..Schedule::UNBOUNDED });
         let completions: Vec<Mutex<Completions>> = self.writers.iter().map(|_| Mutex::default()).collect();
         let collect = || completions.iter().map(|one| std::mem::take(&mut *lock(one))).collect();

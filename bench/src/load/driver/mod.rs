@@ -15,7 +15,7 @@ use crate::calls;
 use crate::client::{Client, Event, Events, Failure, Outcome};
 use crate::error::Result;
 use crate::measure::{Stop, cpu};
-use crate::runner::{CATCH_UP_TIMEOUT, POLL_INTERVAL, Turns};
+use crate::runner::{CATCH_UP_TIMEOUT, POLL_INTERVAL, ThreadSchedule};
 
 /// How often the thread publishes its latencies for the progress line.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,7 +66,7 @@ impl Transport for Client {
 pub(super) struct ThreadShare<'a> {
     /// The limit on operations in flight.
     pub(super) clients: usize,
-    pub(super) turns: Turns<'a>,
+    pub(super) schedule: ThreadSchedule<'a>,
     pub(super) trace: Option<&'a Trace>,
     /// Waits until all threads are ready, and returns the start of the warm-up.
     pub(super) ready: &'a dyn Fn() -> Result<Instant>,
@@ -137,7 +137,7 @@ impl<'a, C: Transport> Driver<'a, C> {
     ) -> Result<ThreadResult> {
         let mut log = Log::new(scenario.kinds(), client.now());
         log.stats.secondary = scenario.secondary();
-        let runner = share.turns.runner;
+        let runner = share.schedule.runner;
         let prepared = scenario.prepare(client, runner.stop, &mut log.stats).and_then(|()| (share.ready)());
         let begin = prepared.inspect_err(|_| scenario.close(client, &mut log))?;
         log.start = begin + runner.warm_up;
@@ -168,7 +168,7 @@ impl<'a, C: Transport> Driver<'a, C> {
 
     /// Also returns the CPU time after the warm-up.
     fn measure(&mut self) -> Result<(Ending, Duration)> {
-        let (begin, is_open) = (self.begin, self.share.turns.is_open_loop());
+        let (begin, is_open) = (self.begin, self.share.schedule.is_open_loop());
         let mut events = Events::new();
         let mut cpu_before = cpu::of_thread();
         let mut is_measuring = false;
@@ -179,7 +179,7 @@ impl<'a, C: Transport> Driver<'a, C> {
         self.scenario.start(self.client, begin);
         while !is_open
             && let Some(client) = self.free.pop()
-            && self.share.turns.admit(Duration::ZERO).is_some()
+            && self.share.schedule.admit(Duration::ZERO).is_some()
         {
             self.launch(Turn { client, connection: client % self.client.connections(), due: begin });
         }
@@ -189,7 +189,7 @@ impl<'a, C: Transport> Driver<'a, C> {
                 is_measuring = true;
                 cpu_before = cpu::of_thread();
             }
-            while let Some(at) = self.share.turns.take_due(now - begin).map(|due| begin + due) {
+            while let Some(at) = self.share.schedule.take_due(now - begin).map(|due| begin + due) {
                 arrived += 1;
                 queued += u64::from(self.free.is_empty());
                 match self.free.pop() {
@@ -197,7 +197,7 @@ impl<'a, C: Transport> Driver<'a, C> {
                     None => self.backlog.push_back(at),
                 }
             }
-            let due = self.share.turns.next_due().map(|due| begin + due);
+            let due = self.share.schedule.next_due().map(|due| begin + due);
             if due.is_none()
                 && !self.backlog.is_empty()
                 && now >= *catch_up_by.get_or_insert(now + CATCH_UP_TIMEOUT)
@@ -205,11 +205,8 @@ impl<'a, C: Transport> Driver<'a, C> {
                 let unsent = self.backlog.drain(..).filter(|at| *at >= self.log.start).count();
                 self.log.stats.add_unsent(unsent as u64);
             }
-            let is_ending = if is_open {
-                due.is_none() && self.backlog.is_empty()
-            } else {
-                !self.share.turns.includes(now - begin)
-            };
+            let is_ending =
+                due.is_none() && self.backlog.is_empty() && !self.share.schedule.includes(now - begin);
             let pending = self.scenario.pending(is_ending);
             if is_ending && self.outstanding + pending == 0 {
                 break Ending::Complete;
@@ -217,7 +214,7 @@ impl<'a, C: Transport> Driver<'a, C> {
             if let Some(why) = self.lost_stream.take().or_else(|| self.all_connections_lost()) {
                 break Ending::Lost(why);
             }
-            if self.share.turns.runner.has_ended() {
+            if self.share.schedule.runner.has_ended() {
                 break Ending::Interrupted;
             }
             let timeout = if is_ending { FINAL_RESPONSE_TIMEOUT } else { IDLE_TIMEOUT };
@@ -320,7 +317,7 @@ impl<'a, C: Transport> Driver<'a, C> {
                 Some(due) => self.launch_anywhere(client, due),
                 None => self.free.push(client),
             }
-        } else if !is_lost && self.share.turns.admit(at - self.begin).is_some() {
+        } else if !is_lost && self.share.schedule.admit(at - self.begin).is_some() {
             // The next operation starts when the response was read, so the load generator's own delay counts as
             // latency.
             self.launch(Turn { client, connection: event.connection, due: at });

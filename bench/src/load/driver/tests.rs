@@ -60,13 +60,25 @@ impl Scenario<Server> for Calls {
 
 /// Runs a load with a warm-up of one second. The stall begins one second after the warm-up.
 fn run(clients: usize, arrivals: Option<Arrivals>, end: End, stall: Duration) -> ThreadResult {
+    run_timed(clients, arrivals, end, stall).0
+}
+
+/// Also returns the time of the load with its warm-up.
+fn run_timed(
+    clients: usize,
+    arrivals: Option<Arrivals>,
+    end: End,
+    stall: Duration,
+) -> (ThreadResult, Duration) {
     let (stop, schedule) = (Stop::default(), Schedule { warm_up: SECOND, arrivals, ..end.schedule() });
     let runner = Runner::prepared(&stop, schedule.clone());
     let begin = runner.start();
     let stall_at = begin + 2 * SECOND;
     let mut server = Server { now: begin, stall: stall_at..stall_at + stall, calls: VecDeque::new() };
-    let (turns, ready, shown) = (runner.share(schedule), &|| Ok(begin), &LiveLatencies::default());
-    Driver::run(&mut server, &mut Calls, ThreadShare { clients, turns, trace: None, ready, shown }).unwrap()
+    let (schedule, ready, shown) = (runner.share(schedule), &|| Ok(begin), &LiveLatencies::default());
+    let result =
+        Driver::run(&mut server, &mut Calls, ThreadShare { clients, schedule, trace: None, ready, shown });
+    (result.unwrap(), server.now - begin)
 }
 
 /// The median, the p90 and the maximum latency, in milliseconds.
@@ -83,6 +95,13 @@ fn an_open_loop_shows_a_stall_in_every_request_that_is_due_during_it() {
         let [p50, p90, max] = percentiles(&result);
         assert!(p50 == 1.0 && (670.0..730.0).contains(&p90) && max > 995.0, "{p50} {p90} {max}");
     }
+}
+
+/// Its watches and the samples of the server's process need the whole time.
+#[test]
+fn an_open_loop_lasts_its_time_also_after_its_last_request() {
+    let (result, time) = run_timed(1, Some(Arrivals::fixed(0.1)), End::After(15 * SECOND), Duration::ZERO);
+    assert_eq!((result.stats.successes(), time.as_secs()), (1, 16));
 }
 
 #[test]

@@ -45,7 +45,7 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
     round_trips::with_an_inherited_checkpoint(programs).await.context("an inherited checkpoint")?;
     round_trips::with_a_new_etcd(programs).await.context("a checkpoint and a new etcd")?;
     round_trips::with_a_transfer_to_etcd(programs).await.context("a checkpoint and a transfer")?;
-    round_trips::with_a_transfer_beside_etcd(programs).await.context("a checkpoint and a later etcd")?;
+    round_trips::with_a_transfer_beside_etcd(programs).await.context("a checkpoint beside etcd")?;
     version_from_peers(programs).await.context("the version from the peers")?;
     uncommitted_tail(programs).await.context("an uncommitted tail")?;
     learner_with_received_snapshot(programs).await.context("a learner with a received snapshot")

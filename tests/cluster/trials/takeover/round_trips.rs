@@ -217,18 +217,18 @@ pub(super) async fn with_a_transfer_to_etcd(programs: &Programs) -> anyhow::Resu
     close_checked(cluster)
 }
 
-/// A follower goes back, the other one gets the leadership, and both Graven members are killed before their next poll.
+/// A follower goes back, and the other one gets the leadership before the next poll. It must find no checkpoint, because
+/// it may fail before it has noticed etcd.
 pub(super) async fn with_a_transfer_beside_etcd(programs: &Programs) -> anyhow::Result<()> {
     let (mut cluster, leader) = graven_with_a_checkpoint(programs).await?;
     let (etcd, successor) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster[etcd].kill()?;
     go_back(programs, &mut cluster[etcd]).await?;
     cluster.move_leader(successor).await?;
-    cluster[successor].kill()?;
-    cluster[leader].kill()?;
-    go_back(programs, &mut cluster[leader]).await?;
-    first_renewal_grants_whole_ttl(&cluster[etcd]).await?;
-    println!("an etcd that follows a transfer renews a lease that had a checkpoint");
+    // A new leader adds the election timeout, which is the difference between the TTL and the highest checkpoint.
+    let left = eventually("the remaining TTL", async || remaining_ttl(&cluster[successor]).await).await?;
+    ensure!(left >= TTL, "VIOLATION: the lease continues with {left} seconds, from a checkpoint");
+    println!("a transfer beside etcd leaves no checkpoint");
     close_checked(cluster)
 }
 
