@@ -418,6 +418,14 @@ mod tests {
     }
 
     #[test]
+    fn an_open_loop_lasts_its_time_also_after_its_last_call() {
+        let time = Duration::from_millis(30);
+        let schedule = Schedule { arrivals: Some(Arrivals::fixed(1e-6)), ..Schedule::lasting(time) };
+        let measured = calls_of(schedule, 2, || Ok(())).unwrap();
+        assert!(measured.latencies().count() == 1 && measured.duration >= time, "{:?}", measured.duration);
+    }
+
+    #[test]
     fn an_error_of_one_caller_ends_all() {
         let calls = AtomicU64::new(0);
         let call = || match calls.fetch_add(1, Ordering::Relaxed) {

@@ -66,7 +66,6 @@ pub struct Runner<'a> {
     pub(crate) warm_up: Duration,
     /// The start of the warm-up, or `None` if the run has ended before it.
     begin: OnceLock<Option<Instant>>,
-    /// No call is due from this time on.
     end_nanos: AtomicU64,
     /// Any free thread takes the next due time.
     arrivals: Option<Mutex<Arrivals>>,
@@ -205,7 +204,8 @@ impl<'a> Runner<'a> {
         !self.has_ended() && self.elapsed() < self.end_time()
     }
 
-    fn end_time(&self) -> Duration {
+    /// No call is due from this time on.
+    pub(crate) fn end_time(&self) -> Duration {
         Duration::from_nanos(self.end_nanos.load(Relaxed))
     }
 
@@ -397,11 +397,14 @@ impl ThreadSchedule<'_> {
             }
             let Some(arrivals) = &runner.arrivals else { return Some((self.admit(now)?, now)) };
             let due = lock(arrivals).next().expect("arrivals are endless");
-            let number = self.admit(due)?;
-            let is_wanted = || !runner.has_ended() && number < runner.max_calls.load(Relaxed);
-            while let Some(wait) = due.checked_sub(runner.elapsed()).filter(|_| is_wanted()) {
+            // An open loop that has calls left lasts its whole time, or its rate would be too high.
+            let (number, until) = (self.admit(due), due.min(runner.end_time()));
+            let next = number.or_else(|| self.numbers.clone().next())?;
+            let is_wanted = || !runner.has_ended() && next < runner.max_calls.load(Relaxed);
+            while let Some(wait) = until.checked_sub(runner.elapsed()).filter(|_| is_wanted()) {
                 thread::sleep(wait.min(POLL_INTERVAL));
             }
+            let number = number?;
             if now < runner.end_time() + CATCH_UP_TIMEOUT {
                 return is_wanted().then_some((number, due));
             }

@@ -50,7 +50,12 @@ impl Transport for Client {
     }
 
     fn wait_for_events(&mut self, until: Instant, events: &mut Events) -> Result<()> {
-        calls::wait(self, until, events)
+        calls::wait(self, until, events)?;
+        // Without a connection, that has returned at once.
+        if events.is_empty() && self.lost_connections() == self.connections() {
+            std::thread::sleep(until.saturating_duration_since(Instant::now()));
+        }
+        Ok(())
     }
 
     fn connections(&self) -> usize {
@@ -251,6 +256,11 @@ impl<'a, C: Transport> Driver<'a, C> {
                 last_response_at = self.client.now();
             }
         };
+        // The time after an open loop's last request counts too, or its rate would be too high.
+        let end = begin + self.share.schedule.runner.end_time();
+        if is_open && ending == Ending::Complete && self.client.now() >= end {
+            self.log.stats.duration = self.log.stats.duration.max(end - self.log.start);
+        }
         self.log.stats.usage.queued = queued as f64 / arrived.max(1) as f64;
         Ok((ending, cpu::of_thread().saturating_sub(cpu_before)))
     }

@@ -101,7 +101,7 @@ fn an_open_loop_shows_a_stall_in_every_request_that_is_due_during_it() {
 #[test]
 fn an_open_loop_lasts_its_time_also_after_its_last_request() {
     let (result, time) = run_timed(1, Some(Arrivals::fixed(0.1)), End::After(15 * SECOND), Duration::ZERO);
-    assert_eq!((result.stats.successes(), time.as_secs()), (1, 16));
+    assert_eq!((result.stats.successes(), result.stats.duration, time.as_secs()), (1, 15 * SECOND, 16));
 }
 
 #[test]
