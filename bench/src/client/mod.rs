@@ -304,8 +304,7 @@ impl Client {
         for (connection, tag, reason) in self.rejected.drain(..) {
             events.for_call(connection, tag, Instant::now()).failed(Failure::Lost(reason));
         }
-        let all_lost = self.links.iter().all(|link| link.socket.is_none());
-        self.wait(if events.is_empty() && !all_lost { until } else { Instant::now() })?;
+        self.wait(if events.is_empty() && !self.is_closed() { until } else { Instant::now() })?;
         for at in 0..self.ready.len() {
             let ready = self.ready[at];
             let (index, flags) = (ready.data.u64() as usize, ready.flags);
@@ -321,6 +320,11 @@ impl Client {
         }
         self.retry_after_login(events);
         Ok(())
+    }
+
+    /// Whether all sockets are closed. [`Client::poll`] then returns at once.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.links.iter().all(|link| link.socket.is_none())
     }
 }
 

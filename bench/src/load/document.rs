@@ -152,7 +152,7 @@ impl Settings {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Results {
-    /// From the start of the measurement to the last response.
+    /// From the start of the measurement to the last response, or to the end of an open loop if that is later.
     pub(crate) seconds: f64,
     pub(crate) requests: u64,
     pub(crate) per_second: f64,

@@ -28,7 +28,7 @@ pub(crate) struct Stats {
     /// The number of failures that were wrong responses.
     pub(crate) wrong: u64,
     pub(crate) lost_connections: u64,
-    /// From the start of the measurement to the last response.
+    /// From the start of the measurement to the last response, or to the end of an open loop if that is later.
     pub(crate) duration: Duration,
     /// If set, only this kind counts toward the overall throughput and latency.
     pub(crate) headline: Option<usize>,

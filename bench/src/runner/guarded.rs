@@ -169,8 +169,10 @@ impl GuardedRunner {
         let stages = || callers.stages.as_ref().map_or_else(Vec::new, |stages| stages());
         let mut measured = Measured::default();
         let repeat = |caller: &mut Box<dyn Caller + '_>| {
-            runner.begin.wait();
-            while !runner.has_ended() && caller.call().inspect_err(|_| runner.end())?.is_some() {}
+            // If a thread cannot start, only `beside` ends.
+            while runner.begin.get().is_none() && beside.sleep(Duration::from_millis(1)) {}
+            let has_ended = || runner.has_ended() || beside.has_ended();
+            while !has_ended() && caller.call().inspect_err(|_| runner.end())?.is_some() {}
             Ok(())
         };
         let monitor = || self.monitor(runner, &bounds, &logs, &stages, &mut measured.series);

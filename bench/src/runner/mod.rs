@@ -347,6 +347,7 @@ impl ThreadSchedule<'_> {
     }
 
     /// Whether a call that is due at this time is still part of the load.
+    #[inline]
     pub fn includes(&mut self, due: Duration) -> bool {
         let runner = self.runner;
         if self.numbers.is_empty() && !self.is_share && due >= runner.warm_up {
@@ -357,6 +358,7 @@ impl ThreadSchedule<'_> {
     }
 
     /// The same, and counts the call. Returns its number, which is 0 during the warm-up.
+    #[inline]
     pub(crate) fn admit(&mut self, due: Duration) -> Option<u64> {
         if !self.includes(due) {
             return None;
@@ -387,15 +389,21 @@ impl ThreadSchedule<'_> {
     }
 
     /// Waits until the next of all threads' calls is due, and returns its number and that time.
+    #[inline]
     pub(crate) fn wait(&mut self, now: Duration) -> Option<(u64, Duration)> {
         let runner = self.runner;
-        loop {
-            if runner.has_ended()
-                && (!self.needs_call || now < runner.warm_up || runner.stop.check().is_err())
-            {
-                return None;
-            }
-            let Some(arrivals) = &runner.arrivals else { return Some((self.admit(now)?, now)) };
+        if runner.has_ended() && (!self.needs_call || now < runner.warm_up || runner.stop.check().is_err()) {
+            return None;
+        }
+        match &runner.arrivals {
+            Some(arrivals) => self.wait_for_arrival(arrivals, now),
+            None => Some((self.admit(now)?, now)),
+        }
+    }
+
+    fn wait_for_arrival(&mut self, arrivals: &Mutex<Arrivals>, now: Duration) -> Option<(u64, Duration)> {
+        let runner = self.runner;
+        while !runner.has_ended() {
             let due = lock(arrivals).next().expect("arrivals are endless");
             // An open loop that has calls left lasts its whole time, or its rate would be too high.
             let (number, until) = (self.admit(due), due.min(runner.end_time()));
@@ -410,6 +418,7 @@ impl ThreadSchedule<'_> {
             }
             self.unsent += u64::from(due >= runner.warm_up);
         }
+        None
     }
 }
 

@@ -24,7 +24,7 @@ const MAX_CHECKPOINTS: usize = 1000;
 const CHECKPOINT_BYTES: usize = 32;
 /// The checkpoints of a lease with this much time left are at least [`IDLE_INTERVAL`] apart.
 const LONG_TTL: Duration = Duration::from_secs(500);
-/// A voter that does not respond delays a transfer or a stop by at most this much.
+/// The longest wait for the versions of the voters before a transfer or a stop.
 const MAX_VERSION_WAIT: Duration = Duration::from_secs(2);
 
 /// On the leader, proposes checkpoints of the remaining TTLs.

@@ -51,8 +51,7 @@ impl Transport for Client {
 
     fn wait_for_events(&mut self, until: Instant, events: &mut Events) -> Result<()> {
         calls::wait(self, until, events)?;
-        // Without a connection, that has returned at once.
-        if events.is_empty() && self.lost_connections() == self.connections() {
+        if events.is_empty() && self.is_closed() {
             std::thread::sleep(until.saturating_duration_since(Instant::now()));
         }
         Ok(())
