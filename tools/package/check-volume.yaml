@@ -18,7 +18,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: check
-          image: localhost/graven/etcd:3.7.1-graven.0.7.0
+          image: localhost/graven/etcd:3.7.1-graven.0.8.0
           # Add --for=etcd to let etcd's verdict decide.
           command: [graven-disk, check, /volume, --nodes=1000]
           # No CPU limit: its pauses can hide the delays of the disk.
