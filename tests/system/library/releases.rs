@@ -72,7 +72,7 @@ async fn opens_the_data_of_each_released_library() -> Result<()> {
         }
     }
     releases.sort();
-    for required in ["7e8ac7ac", "5a591823", "9e0a2d2f", "8e3eabf9", "6ec77374", "9599860d"] {
+    for required in ["7e8ac7ac", "5a591823", "9e0a2d2f", "8e3eabf9", "6ec77374", "9599860d", "2db814353"] {
         ensure!(releases.iter().any(|release| release == required), "{required} is not among {releases:?}");
     }
     for release in releases {

@@ -15,6 +15,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::setup::with_small_segments;
 
+/// Those whose stores this file has written. `tests/compat/formats/check` opens the others too.
+const RELEASES: [&str; 1] = ["9599860d"];
 const NAMES: [&str; 3] = ["library", "library-killed", "library-restored"];
 const PRICES: TableDefinition<(String, u32), f64> = TableDefinition::new("prices");
 const OTHER_TYPES: TableDefinition<(String, u32), u64> = TableDefinition::new("prices");
@@ -178,10 +180,8 @@ fn the_stores_of_each_release_with_format_6_open_whole() {
     if Command::new("zstd").arg("--version").output().is_err() {
         return harness::test_size::skip("zstd is not installed");
     }
-    let releases =
-        fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compat/formats")).unwrap();
-    let releases = releases.map(|release| release.unwrap().path());
-    for release in releases.filter(|release| release.join("library-restored.tar.zst").exists()) {
+    let formats = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compat/formats");
+    for release in RELEASES.map(|release| formats.join(release)) {
         let top = memory_dir();
         for name in NAMES {
             let archive = release.join(name).with_extension("tar.zst");
