@@ -12,6 +12,7 @@
 //! Any other write, or a read after the first put, ends this for the rest of the transaction. The puts are then moved from
 //! the tree to a sorted file.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
@@ -25,6 +26,7 @@ use super::reads::Reads;
 use super::sorted_files::SortedFiles;
 use super::writes::{MAX_MEMORY_BYTES, Write, Writes};
 use super::{Mode, State, Transaction};
+use crate::key_range::successor;
 use crate::store::Store;
 use crate::{Error, Result, View, member};
 
@@ -157,8 +159,11 @@ const PART_BYTES: usize = 8 << 20;
 #[derive(Default)]
 pub(super) struct AscendingPuts {
     has_ended: bool,
-    /// Empty before the first put, which no key is.
+    /// Both are empty before the first put, which no key is.
+    first_key: Vec<u8>,
     last_key: Vec<u8>,
+    /// The puts that are in the tree.
+    applied_puts: u64,
     /// The size of the puts that are in the tree, as a batch.
     pub(super) applied_bytes: usize,
 }
@@ -173,8 +178,44 @@ impl AscendingPuts {
         if self.has_ended || key <= &self.last_key[..] {
             return false;
         }
+        if self.first_key.is_empty() {
+            self.first_key = key.to_vec();
+        }
         key.clone_into(&mut self.last_key);
         true
+    }
+
+    /// Calls `copy` with each key and value that the tree has of these puts, in ascending order.
+    fn for_each_applied(
+        &self,
+        view: &engine::View,
+        mut copy: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> Result<(), engine::Error> {
+        // The values will get new checksums, so no earlier verification counts.
+        let (contents, revision) = (view.contents().verifying(), view.revision());
+        if view.compact_revision() < revision {
+            for change in contents.changes(revision) {
+                let put = decode(change?)?;
+                if copy(&put.key, &put.value).is_break() {
+                    break;
+                }
+            }
+            return Ok(());
+        }
+
+        // A direct load has compacted the store, and its puts have no records. This also visits the keys between them.
+        let end = engine::End::Before(successor(&self.last_key));
+        let range = engine::KeyRange { start: self.first_key.clone().into(), end };
+        let (mut keys, mut buffer) = (contents.range(&range, revision), Vec::new());
+        while let Some(item) = keys.try_next()? {
+            if item.head.modified == revision {
+                let put = item.read_key_value(&mut buffer)?;
+                if copy(put.key, put.value).is_break() {
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -188,6 +229,7 @@ impl Transaction {
         let written = writer_of(mode)
             .write_keys(|keys| writes.puts().try_for_each(|(key, value)| keys.put(key, value, 0)));
         written.flatten()?;
+        ascending.applied_puts += writes.puts().count() as u64;
         ascending.applied_bytes += writes.bytes;
         if writes.memory_bytes() > 2 * PART_BYTES {
             // The first part, or one with a large value, may fill the whole buffer. The next ones need less memory.
@@ -205,29 +247,44 @@ impl Transaction {
             return Ok(());
         }
         let writer = writer_of(&mut state.mode);
-        self.copy_last_revision(&writer.view()?, &mut state.sorted_files)?;
+        self.copy_applied_puts(&state.ascending, &writer.view()?, &mut state.sorted_files)?;
         writer.discard()?;
         state.ascending.applied_bytes = 0;
         state.reset_scans();
         Ok(())
     }
 
-    fn copy_last_revision(&self, view: &engine::View, sorted_files: &mut SortedFiles) -> Result<()> {
-        let mut file = sorted_files.begin_file(&self.store);
-        // The values will get new checksums, so no earlier verification counts.
-        for change in view.contents().verifying().changes(view.revision()) {
-            let put = change.and_then(decode).map_err(|error| self.store.member.read_failed(error))?;
-            file.push(&put.key, &Write { value: Some(put.value[..].into()), lease: None })?;
-        }
+    fn copy_applied_puts(
+        &self,
+        puts: &AscendingPuts,
+        view: &engine::View,
+        to: &mut SortedFiles,
+    ) -> Result<()> {
+        let mut file = to.begin_file(&self.store);
+        let (mut copied, mut written) = (0, Ok(()));
+        let read = puts.for_each_applied(view, |key, value| {
+            copied += 1;
+            written = file.push(key, &Write { value: Some(value.into()), lease: None });
+            if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        written?;
+        // The caller discards the originals next.
+        let complete = read.and_then(|()| match puts.applied_puts {
+            applied if applied == copied => Ok(()),
+            applied => Err(inconsistent(format!("it has {copied} of the {applied} puts of a transaction"))),
+        });
+        complete.map_err(|error| self.store.member.read_failed(error))?;
         file.finish()
     }
 }
 
 fn decode(change: engine::StoredChange<'_>) -> Result<KeyValue, engine::Error> {
-    KeyValue::decode(change.record).map_err(|error| engine::Error::Inconsistent {
-        file: "the database".into(),
-        reason: format!("the record of {:?} is malformed: {error}", change.revision),
-    })
+    KeyValue::decode(change.record)
+        .map_err(|error| inconsistent(format!("the record of {:?} is malformed: {error}", change.revision)))
+}
+
+fn inconsistent(reason: String) -> engine::Error {
+    engine::Error::Inconsistent { file: "the database".into(), reason }
 }
 
 fn writer_of(mode: &mut Mode) -> &mut member::Exclusive {

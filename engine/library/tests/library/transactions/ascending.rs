@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
+use std::time::Duration;
 
 use graven::{Error, Store, Transaction};
 use harness::fake_disk::FailingFile;
@@ -66,4 +67,41 @@ fn closing_discards_the_applied_puts() {
     assert_eq!(txn.commit(), Err(Error::Closed));
     drop(file);
     assert_eq!(small().open(&dir).unwrap().view().unwrap().count(..), Ok(0));
+}
+
+/// The first 64 KiB have records. The rest is loaded directly, except the large value and the key with a lease.
+#[test]
+fn any_call_after_a_direct_load_keeps_all_its_puts() {
+    const KEYS: u32 = 3000;
+    let key = |number: u32| format!("row/{number:05}");
+    let value = |number: u32| format!("{number:05}").repeat(if number == 2000 { 10_000 } else { 100 });
+    let calls: [fn(&mut Transaction) -> graven::Result<()>; 5] = [
+        |_| Ok(()),
+        |txn| txn.get("row/02500").map(|found| assert!(found.is_some())),
+        |txn| txn.count(..).map(|count| assert_eq!(count, u64::from(KEYS) + 1)),
+        |txn| txn.put("row/00000", "00000".repeat(100)),
+        |txn| txn.delete("absent"),
+    ];
+    for (number, call) in calls.into_iter().enumerate() {
+        let options = small().member_options(|member| {
+            member.buffer_bytes = Some(16 << 10);
+            member.max_held_bytes = 64 << 10;
+            member.base_shape = Some(engine::BaseShape::TINY);
+        });
+        let (_dir, store) = new_store(&options);
+        let earlier = store.put("row/01500 between", "earlier").unwrap();
+        store.put_with_ttl(key(1800), "leased", Duration::from_secs(10_000)).unwrap();
+
+        let mut txn = store.begin_exclusive().unwrap();
+        (0..KEYS).for_each(|number| txn.put(key(number), value(number)).unwrap());
+        call(&mut txn).unwrap();
+        let revision = txn.commit().unwrap();
+        // A direct load that is committed ends the history.
+        assert!(number > 0 || store.oldest_revision() == Ok(revision));
+
+        let view = store.view().unwrap();
+        assert_eq!(view.count(..), Ok(u64::from(KEYS) + 1));
+        (0..KEYS).for_each(|number| assert_eq!(view.get(key(number)), Ok(Some(value(number).as_bytes()))));
+        assert_eq!(view.entry("row/01500 between").unwrap().unwrap().mod_revision, earlier);
+    }
 }
