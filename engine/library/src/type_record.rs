@@ -2,8 +2,11 @@
 //!
 //! A record is an ordinary key (`reserved.rs`), so a batch makes it atomic with the table's first put, and backups and
 //! servers keep it without a new format. Its value is the name of the key type, a line feed, and that of the value
-//! type. For each pair of types that `Store::migrate` has converted, the old and the new such text follow, each after a
-//! zero byte. Up to 0.6.0 the names had no paths, and a table could have entries without a record.
+//! type. For each pair of types that a migration has converted, the old and the new such text follow, each after a zero
+//! byte. Up to 0.6.0 the names had no paths, and a table could have entries without a record.
+//!
+//! Types are compared without their modules, so that a type may move. A path counts only to tell the two types of a
+//! migration apart, as in one from `v1::User` to `v2::User`.
 //!
 //! A check rarely needs a lookup. A read remembers the revision of its last check, and the committer whether any record
 //! can have changed since its own (`member/commit.rs`).
@@ -29,9 +32,9 @@ pub(crate) struct TypeRecord {
     id: Arc<[u8]>,
     /// The table had no record when it was opened, and entries of other types.
     pub(crate) misfit: Option<Error>,
-    /// The revision of the last successful check. It is negative unless the store had exactly this record.
+    /// The revision of the last successful check. It is negative unless the store had the record.
     pub(crate) checked_revision: AtomicI64,
-    /// The committer's epoch in which the store has exactly this record, or 0.
+    /// The committer's epoch in which the store has this record, or 0.
     pub(crate) epoch: AtomicU64,
 }
 
@@ -49,9 +52,9 @@ impl TypeRecord {
         }
     }
 
-    /// Whether the value of the record's key is exactly this record. Fails if it has other types.
+    /// Whether the record's key has a value. Fails if that has other types.
     pub(crate) fn is_stored(&self, stored: Option<&[u8]>) -> Result<bool> {
-        stored.map_or(Ok(false), |stored| has_types(&self.table, stored, &self.value))
+        stored.map_or(Ok(false), |stored| check_types(&self.table, stored, &self.value).map(|()| true))
     }
 
     /// A copy of the value of the record's key.
@@ -65,15 +68,21 @@ impl TypeRecord {
     }
 }
 
-/// [`TypeRecord::is_stored`] for the [`TypeRecord::value`] `given`.
-pub(crate) fn has_types(table: &str, stored: &[u8], given: &[u8]) -> Result<bool> {
-    if stored.strip_prefix(given).is_some_and(|rest| matches!(rest, [] | [BEFORE_MIGRATION, ..])) {
-        return Ok(true);
+/// Fails unless the record's value `stored` has the types of the [`TypeRecord::value`] `given`.
+pub(crate) fn check_types(table: &str, stored: &[u8], given: &[u8]) -> Result<()> {
+    let (current, _) = split_migrations(stored);
+    if current == given {
+        return Ok(());
     }
-    if stored == without_modules(&String::from_utf8_lossy(given)).as_bytes() {
-        return Ok(false);
+    let is_replaced = migrations(stored).any(|[old, new]| old == given && have_same_names(old, new));
+    if have_same_names(current, given) && !is_replaced {
+        return Ok(());
     }
     Err(wrong_type(table, stored, given))
+}
+
+fn have_same_names(types: &[u8], other: &[u8]) -> bool {
+    without_modules(&String::from_utf8_lossy(types)) == without_modules(&String::from_utf8_lossy(other))
 }
 
 fn wrong_type(table: &str, stored: &[u8], given: &[u8]) -> Error {
@@ -89,16 +98,92 @@ fn split_migrations(stored: &[u8]) -> (&[u8], &[u8]) {
     stored.split_at(stored.iter().position(|byte| *byte == BEFORE_MIGRATION).unwrap_or(stored.len()))
 }
 
-/// Whether a record's value lists this migration.
-pub(crate) fn has_migration(stored: &[u8], old: &TypeRecord, new: &TypeRecord) -> bool {
-    let types = Vec::from_iter(stored.split(|byte| *byte == BEFORE_MIGRATION).skip(1));
-    types.as_chunks().0.contains(&[&old.value[..], &new.value[..]])
+/// The old and the new types of each migration in a record's value.
+fn migrations(stored: &[u8]) -> impl Iterator<Item = [&[u8]; 2]> {
+    let mut types = stored.split(|byte| *byte == BEFORE_MIGRATION).skip(1);
+    std::iter::from_fn(move || Some([types.next()?, types.next()?]))
 }
 
-/// The value that replaces `stored` in this migration.
-pub(crate) fn with_migration(stored: &[u8], old: &TypeRecord, new: &TypeRecord) -> Vec<u8> {
-    let (_, earlier) = split_migrations(stored);
-    [&new.value, earlier, &[BEFORE_MIGRATION], &old.value, &[BEFORE_MIGRATION], &new.value].concat()
+/// A change of a table's types.
+pub(crate) struct Migration<'r> {
+    pub(crate) old: &'r TypeRecord,
+    pub(crate) new: &'r TypeRecord,
+}
+
+impl Migration<'_> {
+    /// Whether a table whose record has this value must be converted. Fails if the record does not tell.
+    pub(crate) fn is_due(&self, stored: &[u8]) -> Result<bool> {
+        let (old, new) = (&self.old.value[..], &self.new.value[..]);
+        let (current, _) = split_migrations(stored);
+        // The current types alone do not tell, because a later migration may have brought the old ones back.
+        if self.is_listed(stored) {
+            return Ok(false);
+        }
+        if self.keeps_names() && have_same_names(current, old) {
+            // A record of 0.6.0 has no paths.
+            let has_old_path = current == old || (current != new && !has_path(current));
+            return if has_old_path { Ok(true) } else { Err(self.ambiguous(stored)) };
+        }
+        if self.old.is_stored(Some(stored)).is_ok() {
+            return Ok(true);
+        }
+
+        // The table may have begun with the new types. But a program's own type may also have passed its name on to its
+        // successor, while the copy that reads the old entries got another one.
+        let mut known = migrations(stored).map(|[old, _]| old).chain([current]);
+        match known.any(|types| have_same_names(types, new)) {
+            true if has_path(new) => Err(self.ambiguous(stored)),
+            true => Ok(false),
+            false => Err(wrong_type(&self.old.table, stored, old)),
+        }
+    }
+
+    fn keeps_names(&self) -> bool {
+        have_same_names(&self.old.value, &self.new.value)
+    }
+
+    fn is_listed(&self, stored: &[u8]) -> bool {
+        migrations(stored).any(|[old, new]| {
+            let has_old = if self.keeps_names() {
+                old == self.old.value
+            } else {
+                have_same_names(old, &self.old.value)
+            };
+            has_old && have_same_names(new, &self.new.value)
+        })
+    }
+
+    fn ambiguous(&self, stored: &[u8]) -> Error {
+        let [stored, old, new] = [stored, &self.old.value, &self.new.value].map(show_types);
+        let reason = format!(
+            "the table {:?} has the types {stored}, which does not tell whether it was migrated from {old} to {new}; \
+             if not, let the old type keep its name and give the new one another, such as UserV2; if it was, remove \
+             this migration",
+            self.old.table
+        );
+        Error::InvalidArgument { reason }
+    }
+
+    /// The value that replaces the record's value `stored`.
+    pub(crate) fn recorded_in(&self, stored: &[u8]) -> Vec<u8> {
+        let mut value = with_types(stored, self.new);
+        if !self.is_listed(stored) {
+            value.extend(
+                [&[BEFORE_MIGRATION][..], &self.old.value, &[BEFORE_MIGRATION], &self.new.value].concat(),
+            );
+        }
+        value
+    }
+}
+
+/// A record's value with other types, and the same migrations.
+pub(crate) fn with_types(stored: &[u8], types: &TypeRecord) -> Vec<u8> {
+    [&types.value, split_migrations(stored).1].concat()
+}
+
+/// The types of Rust and of Graven have none, and neither has a name that a program has chosen.
+fn has_path(types: &[u8]) -> bool {
+    types.windows(2).any(|pair| pair == b"::")
 }
 
 /// A copy of a record that the store has or had.

@@ -115,8 +115,8 @@ pub trait FromTuple: AsKey<Self, Tuple: Key> + Sized {
     /// fails with [`Error::Decode`](crate::Error::Decode).
     fn from_tuple(tuple: Self::Tuple) -> Result<Self, ValueError>;
 
-    /// The name that a table records, together with the type of the tuple. The default is the type's path within its
-    /// crate. Return the old name if you rename or move the type.
+    /// The name that a table records, together with the type of the tuple. The default is the type's name. Return
+    /// the old name if you rename the type.
     fn key_name() -> String {
         type_path::<Self>()
     }

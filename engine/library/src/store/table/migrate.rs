@@ -1,8 +1,10 @@
 //! Changes the types of a table, in one exclusive transaction.
 
+use std::sync::Arc;
+
 use super::{Key, Table, TableDefinition, Value};
 use crate::key_range::successor;
-use crate::type_record::{has_migration, with_migration};
+use crate::type_record::{Migration, TypeRecord};
 use crate::{Error, LeaseId, Result, Store, Transaction, View};
 
 /// The buffer of the transaction. Its commit keeps three times as much of changed pages.
@@ -18,11 +20,13 @@ impl Store {
     /// [Migrates](Table::migrate) a table if it has the old types and this call has not migrated it before. So a program
     /// can make all its migrations at each start, in their order.
     ///
-    /// It returns the table with the new types. If the table has other ones, as after a later migration, each call of
-    /// that result fails with [`Error::WrongType`].
+    /// It returns the table with the new types. After a later migration, each call of that result fails with
+    /// [`Error::WrongType`].
     ///
-    /// Both definitions must have the same name and different
-    /// [recorded types](Value::recorded_name), or it fails with [`Error::InvalidArgument`].
+    /// **The old type keeps its [name](Value::recorded_name), and the new one gets another**, such as `UserV2`. Both may
+    /// move between modules. A migration that has not run never succeeds without converting. It fails with
+    /// [`Error::WrongType`] if the table has neither types, and with [`Error::InvalidArgument`] if the names do not tell
+    /// which of them it has, or if the definitions are of different tables.
     ///
     /// ```
     /// use graven::TableDefinition;
@@ -48,34 +52,47 @@ impl Store {
                 format!("a migration keeps the name {:?} of its table, but got {:?}", old.name, new.name);
             return Err(Error::InvalidArgument { reason }.into());
         }
-        let old_record = Table::<K, V>::unopened(self.keyspace(old.name)?, None).record;
         let migrated = Table::<NewK, NewV>::unopened(self.keyspace(new.name)?, None);
-        let new_record = &migrated.record;
+        let old_table = Table::<K, V>::unopened(self.keyspace(old.name)?, None);
+        let migration = Migration { old: &old_table.record, new: &migrated.record };
         // Otherwise the table would still open with the old types, and each start would convert it again.
-        if old_record.is_stored(Some(new_record.value.as_slice())).is_ok() {
-            let name = old.name;
+        if migration.old.value == migration.new.value {
             let reason = format!(
-                "the old and new types of {name:?} have the same recorded names; put the new one into a module \
-                 such as v2, or give it another Value::recorded_name"
+                "the old and new types of {:?} have the same recorded names; give the new one another, such as UserV2",
+                old.name
             );
             return Err(Error::InvalidArgument { reason }.into());
         }
-        let begun = self.table(old).and_then(|old| Ok((old.begin_migration()?, old)));
-        match begun {
-            Ok((txn, old)) => {
-                // The types alone do not tell, because a later migration may have brought the old ones back.
-                let stored = txn.get(&old_record.key)?.unwrap_or_default();
-                if !has_migration(&stored, &old_record, new_record) {
-                    let value = with_migration(&stored, &old_record, new_record);
-                    old.finish_migration(txn, &migrated, &value, convert)?;
-                }
-                Ok(migrated)
-            }
-            Err(Error::WrongType { .. }) => Ok(migrated),
-            // A table without a record may have the new types too.
-            Err(error @ Error::Decode { .. }) => Ok(self.table(new).or(Err(error))?),
-            Err(error) => Err(error.into()),
+
+        match self.get(&migration.old.key)? {
+            Some(stored) if !migration.is_due(&stored)? => return Ok(migrated),
+            Some(_) => {}
+            None => match self.table(old) {
+                // A table without a record may have the new types too.
+                Err(error @ Error::Decode { .. }) => return Ok(self.table(new).or(Err(error))?),
+                Ok(_) | Err(Error::WrongType { .. }) => self.record_before_migration(&old_table.record)?,
+                Err(error) => return Err(error.into()),
+            },
         }
+        // Another thread may have migrated the table meanwhile.
+        let txn = self.begin_migration()?;
+        let stored = txn.get(&migration.old.key)?;
+        if stored.map_or(Ok(true), |stored| migration.is_due(&stored))? {
+            old_table.finish_migration(txn, &migrated, convert)?;
+        }
+        Ok(migrated)
+    }
+
+    /// The history of a table of an older store must have its old types. Other types are left to the caller's check.
+    fn record_before_migration(&self, record: &Arc<TypeRecord>) -> Result<()> {
+        match self.record_if_used(record) {
+            Err(Error::WrongType { .. }) => Ok(()),
+            result => result,
+        }
+    }
+
+    fn begin_migration(&self) -> Result<Transaction> {
+        Ok(self.begin_exclusive()?.with_buffer_bytes(BUFFER_BYTES))
     }
 }
 
@@ -95,28 +112,23 @@ impl<K: Key, V: Value> Table<K, V> {
         convert: impl FnMut(K, V) -> Result<(NewK, NewV), E>,
     ) -> Result<Table<NewK, NewV>, E> {
         let new = Table::<NewK, NewV>::unopened(self.keyspace.clone(), None);
-        self.finish_migration(self.begin_migration()?, &new, &new.record.value, convert)?;
+        let store = self.keyspace.store();
+        store.record_before_migration(&self.record)?;
+        let txn = store.begin_migration()?;
+        txn.check_types(&self.record)?;
+        self.finish_migration(txn, &new, convert)?;
         Ok(new)
     }
 
-    fn begin_migration(&self) -> Result<Transaction> {
-        let store = self.keyspace.store();
-        // The history of a table of an older store must have its old types.
-        store.record_if_used(&self.record)?;
-        let txn = store.begin_exclusive()?.with_buffer_bytes(BUFFER_BYTES);
-        txn.check_types(&self.record)?;
-        Ok(txn)
-    }
-
-    /// `record` is the new value of the table's record.
     fn finish_migration<NewK: Key, NewV: Value, E: From<Error>>(
         &self,
         txn: Transaction,
         new: &Table<NewK, NewV>,
-        record: &[u8],
         mut convert: impl FnMut(K, V) -> Result<(NewK, NewV), E>,
     ) -> Result<(), E> {
-        txn.replace_record(&new.record.key, Some(record))?;
+        let stored = txn.get(&self.record.key)?.unwrap_or_default();
+        let record = Migration { old: &self.record, new: &new.record }.recorded_in(&stored);
+        txn.replace_record(&new.record.key, Some(&record))?;
         let mut target = txn.table(new);
         target.delete_range(..)?;
 

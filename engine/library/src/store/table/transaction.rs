@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::range::encode_range;
 use super::{AsKey, AsValue, Key, KeyPrefix, Table, TableIter, TableRange, Value};
+use crate::type_record::with_types;
 use crate::{LeaseId, Result, Transaction, TransactionIter, TransactionKeys, TransactionKeyspace};
 
 /// A [`Table`] within a [`Transaction`]. Its methods are those of the transaction, with the table's types.
@@ -145,7 +146,7 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
     }
 
     /// Records this table's types in place of any others, and leaves its entries as they are. That suits a type that has
-    /// only a new name or module, and integer keys of another width. [`Store::migrate`](crate::Store::migrate) converts
+    /// only a new name, and integer keys of another width. [`Store::migrate`](crate::Store::migrate) converts
     /// the entries.
     ///
     /// ```
@@ -159,7 +160,9 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn record_types(&mut self) -> Result<()> {
-        self.replace_record(Some(&self.table.record.value))
+        let record = &self.table.record;
+        let stored = self.txn.fail_on_error(self.txn.get(&record.key))?.unwrap_or_default();
+        self.replace_record(Some(&with_types(&stored, record)))
     }
 
     /// Removes the record of the table's types, whichever they are. With `delete_range(..)` nothing remains of the

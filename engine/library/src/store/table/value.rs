@@ -48,9 +48,8 @@ pub trait Value: Sized {
     /// The reverse of [`Value::encode`]. After an error, the read fails with [`Error::Decode`](crate::Error::Decode).
     fn decode(bytes: &[u8]) -> Result<Self, ValueError>;
 
-    /// The name that a table records. The default is the type's path within its crate, such as
-    /// `Json<crate::v1::User>`. Return the old name if you rename or move the type, and a new one if you change its
-    /// format.
+    /// The name that a table records. The default is the type's name, such as `Json<User>`, so the type may move to
+    /// another module. Return the old name if you rename the type, and a new one if you change its format.
     fn recorded_name() -> String {
         type_path::<Self>()
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{Codec, Key, Table, TableRange, Value, encode_range};
 use crate::member::{Hold, MemberState, oldest_revision};
-use crate::type_record::{StoredRecord, has_types};
+use crate::type_record::{StoredRecord, check_types};
 use crate::{Error, Event, Feed, Result, Revision, Watcher};
 
 /// # Watches
@@ -180,7 +180,7 @@ impl<K, V> Codec<K, V> {
     }
 
     fn check_types(&self, stored: &Types, given: &[u8]) -> Result<()> {
-        stored.as_ref().map_or(Ok(()), |stored| has_types(self.table(), stored, given).map(drop))
+        stored.as_ref().map_or(Ok(()), |stored| check_types(self.table(), stored, given))
     }
 }
 

@@ -66,7 +66,7 @@ impl Transaction {
         std::mem::take(&mut self.state().tables.unrecorded)
     }
 
-    /// Whether the transaction sees exactly this record. Fails if it sees other types.
+    /// Whether the transaction sees this record. Fails if it sees other types.
     fn read_record(&self, record: &Arc<TypeRecord>) -> Result<bool> {
         let mut state = self.state();
         if state.tables.recorded.contains(record) {

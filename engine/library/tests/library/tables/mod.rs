@@ -6,6 +6,7 @@ mod migrations;
 mod own_types;
 mod ranges;
 mod recorded_types;
+mod renamed_types;
 mod vectors;
 
 use std::rc::Rc;

@@ -437,7 +437,7 @@ mod v2 {
 }
 
 #[test]
-fn types_of_different_modules_differ_and_a_record_of_an_older_store_fits_until_the_first_put() {
+fn a_record_of_an_older_store_fits_a_type_of_any_module() {
     type Users<T> = Table<u8, Wrapper<'static, T>>;
     /// It has the name that release 0.6.0 has recorded for both.
     struct Released;
@@ -461,8 +461,8 @@ fn types_of_different_modules_differ_and_a_record_of_an_older_store_fits_until_t
     let (first, second) = (Users::<v1::User>::new(keyspace.clone()), Users::<v2::User>::new(keyspace));
     assert!(first.get(0).is_ok() && second.get(0).is_ok());
     first.put(1, Wrapper(&[v1::User])).unwrap();
-    assert_wrong_type(second.get(0).map(drop));
-    assert_wrong_type(second.put(2, Wrapper(&[v2::User])));
+    second.put(2, Wrapper(&[v2::User])).unwrap();
+    assert_eq!((first.count(..), second.count(..)), (Ok(3), Ok(3)));
 }
 
 #[test]
