@@ -28,15 +28,25 @@ pub(crate) const PENDING_KEY: &[u8] = b"library/pending_skip";
 /// It exists until the next skip, and has the argument of [`set_uncommitted`].
 const UNCOMMITTED_KEY: &[u8] = b"library/uncommitted_entries";
 
-/// What a recovery skips if the clock does not tell how far the lost history went.
-const SKIPPED_REVISIONS: i64 = 1_000_000_000;
+/// What a recovery skips at least if the clock does not tell how far the lost history went: a day at [`FAST_RATE`].
+const SKIPPED_REVISIONS: i64 = 100_000_000_000;
+/// The range of the random part of such a raise.
+const RANDOM_REVISIONS: u64 = 1 << 40;
 
-/// The start of 2020, since the Unix epoch.
-const TIME_ORIGIN: Duration = Duration::from_secs(1_577_836_800);
-/// No store makes revisions at this rate. They still fit into a float until 2055.
-const NANOS_PER_REVISION: u128 = 125;
-/// The range of the random part of a raise.
-const RANDOM_REVISIONS: u64 = 1 << 44;
+/// The first revision with 15 digits. Clients in Lua, such as APISIX, round those.
+const FIRST_ROUNDED: i64 = 100_000_000_000_000;
+/// Revisions a second. At the fast rate 14 digits would last three years, so it ends after two. The slow one then
+/// reaches 15 digits in 2039.
+const SLOW_RATE: u128 = 100_000;
+const FAST_RATE: u128 = 1_000_000;
+/// The rate of the revisions in stores that 0.7.0 has recovered. They fit into a float until 2055.
+const ROUNDED_RATE: u128 = 8_000_000;
+
+/// The starts of years, since the Unix epoch.
+const YEAR_2020: Duration = Duration::from_secs(1_577_836_800);
+const YEAR_2026: Duration = Duration::from_secs(1_767_225_600);
+const YEAR_2027: Duration = Duration::from_secs(1_798_761_600);
+const YEAR_2029: Duration = Duration::from_secs(1_861_920_000);
 
 /// The skipped ranges of a store.
 #[derive(Clone, Debug, Default)]
@@ -119,7 +129,7 @@ pub(crate) fn end_pending(store: &mut Store, value: &[u8]) -> Result<(), engine:
     skip_to(store, value.try_into().map_or(0, i64::from_be_bytes))
 }
 
-/// Raises the revision to `next`, or by a billion if it has reached that. Records those in between as lost. The caller
+/// Raises the revision to `next`, or far beyond if it has reached that. Records those in between as lost. The caller
 /// makes that durable.
 pub fn skip_to(store: &mut Store, next: i64) -> Result<(), engine::Error> {
     store.system_delete(SystemBucket::Meta, PENDING_KEY)?;
@@ -151,9 +161,18 @@ pub fn skipped_to(bucket: SystemBucket, key: &[u8], value: Option<&[u8]>) -> Opt
 /// Where a store continues that is recovered at `last`. `None` if too few revisions are left.
 ///
 /// A fixed raise would give two restores of one backup the same revisions. So the revision follows from the time since the
-/// Unix epoch, which no store overtakes. A clock that is behind `last` is wrong, and a random raise takes its place.
+/// Unix epoch, at a rate that no store keeps up. A clock that is behind `last` is wrong, and a random raise takes its place.
 pub fn after_restore(last: i64, now: Duration) -> Option<i64> {
-    let by_time = now.saturating_sub(TIME_ORIGIN).as_nanos() / NANOS_PER_REVISION;
+    let during = |start: Duration, end: Duration, rate: u128| {
+        now.min(end).saturating_sub(start).as_nanos() * rate / 1_000_000_000
+    };
+    let by_time = if last < FIRST_ROUNDED {
+        during(YEAR_2026, YEAR_2027, SLOW_RATE)
+            + during(YEAR_2027, YEAR_2029, FAST_RATE)
+            + during(YEAR_2029, now, SLOW_RATE)
+    } else {
+        during(YEAR_2020, now, ROUNDED_RATE)
+    };
     let is_usable = |next: &i64| last < *next && *next < i64::MAX / 2;
     let by_chance = || {
         let random = RandomState::new().hash_one(now) % RANDOM_REVISIONS;

@@ -8,6 +8,7 @@ use std::process::Command;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
+    RangeRequest,
 };
 use harness::test_support;
 use harness::test_support::{
@@ -59,12 +60,14 @@ async fn leases_users_alarms_and_compactions_are_restored() {
     wait_until("an empty buffer", || metric(&server, "buffered_bytes") == 0.0);
     assert_eq!(everything(&store.restored(&["--to-revision=4"])).await, early);
     assert_eq!(everything(&store.restored(&[])).await, late);
-    let bumped =
-        everything(&store.restored(&["--to-revision=4", "--bump-revision=96", "--mark-compacted"])).await;
-    assert_eq!(
-        (bumped.revision, bumped.compacted, &bumped.history[&100].0),
-        (100, 100, &early.history[&4].0)
-    );
+    let bumped = store.restored(&["--to-revision=4", "--bump-revision=96", "--mark-compacted"]);
+    let mut kv = Clients::connect(&bumped.endpoint()).await.unwrap().kv;
+    let all =
+        |revision| RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..Default::default() };
+    assert!(kv.range(all(99)).await.is_err());
+    let newest = kv.range(all(0)).await.unwrap().into_inner();
+    assert!(newest.header.unwrap().revision > 1_000_000_000);
+    assert_eq!(newest.kvs, early.history[&4].0);
     for secret in std::env::var("BACKUP_TEST_SECRET").into_iter().chain([KEY.to_owned()]) {
         assert!(!server.log().contains(&secret));
     }

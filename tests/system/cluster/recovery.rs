@@ -130,6 +130,10 @@ async fn the_members_of_a_restore_agree_on_a_new_id_and_on_revisions_that_no_res
         seen = cluster.converged().await?;
     }
 
+    // The bump of etcd's manual is only a minimum.
+    restore(&mut cluster, &[tool, tool], &file, &["--bump-revision=1000000000", "--mark-compacted"]).await?;
+    assert!((seen + 1..10_i64.pow(14)).contains(&cluster.converged().await?));
+
     for (name, flags, has_etcds_id) in
         [("gravenutl", &["--bump-revision=0"][..], false), ("etcdutl", &[], true)]
     {

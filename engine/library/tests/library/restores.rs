@@ -115,16 +115,38 @@ fn a_retention_does_not_count_lost_revisions() {
     assert!(oldest <= before[14] && store.view_at(oldest).is_ok(), "{oldest}");
 }
 
+const DAY: Duration = Duration::from_secs(24 * 3600);
+const YEAR_2027: Duration = Duration::from_secs(1_798_761_600);
+
+#[test]
+fn a_restore_has_14_digits_and_is_above_all_writes_since_an_earlier_one() {
+    for day in 0..12 * 365 {
+        let now = YEAR_2027 + day * DAY;
+        let writes = DAY.as_secs().cast_signed() * if day <= 2 * 365 { 1_000_000 } else { 100_000 };
+        let first = after_restore(10, now).unwrap();
+        // From the same backup, and from one of the restored store.
+        for last in [10, first + 5] {
+            let second = after_restore(last, now + DAY).unwrap();
+            assert!(first + writes <= second && second < 10_i64.pow(14), "day {day}: {first}, {second}");
+        }
+    }
+}
+
+#[test]
+fn a_store_with_16_digits_continues_above_its_lost_writes() {
+    // 0.7.0 has recovered it at that time.
+    let last = 1_767_398_400_000_000;
+    assert_eq!(after_restore(last, YEAR_2027 + Duration::from_secs(1)), Some(last + 8_000_000));
+}
+
 #[test]
 fn a_wrong_clock_still_gives_each_restore_its_own_revisions() {
-    let now = Duration::from_secs(1_800_000_000);
-    let first = after_restore(10, now).unwrap();
-    assert_eq!(after_restore(first + 5, now + Duration::from_secs(1)), Some(first + 8_000_000));
-    for (last, now) in [(10, Duration::ZERO), (first, now), (10, Duration::MAX)] {
+    let first = after_restore(10, YEAR_2027).unwrap();
+    for (last, now) in [(10, Duration::ZERO), (first, YEAR_2027), (10, Duration::MAX)] {
         let [one, other] = [(); 2].map(|()| after_restore(last, now).unwrap());
-        assert!(one.min(other) >= last + 1_000_000_000 && one != other);
+        assert!(one.min(other) >= last + 86_400_000_000 && one.max(other) < 10_i64.pow(14) && one != other);
     }
-    assert_eq!(after_restore(i64::MAX - 5, now), None);
+    assert_eq!(after_restore(i64::MAX - 5, YEAR_2027), None);
 }
 
 /// Leaves what a kill does just before a restore ends. `claim` is the log's directory that it has recorded.

@@ -14,6 +14,7 @@ use state::snapshot;
 use state::snapshot::{Compacted, InitialLog, NewMember};
 
 use crate::cli::{Exit, Flag, Invocation, Kind, Mode, switch, text_flag, write_err};
+use crate::utl::log;
 
 pub(crate) const DATA_DIR: Flag = text_flag("data-dir", "Path to the output data directory");
 pub(crate) const WAL_DIR: Flag =
@@ -82,7 +83,9 @@ impl Destination {
         let prefixes = flags.list(UNCOMPRESSED_PREFIXES.name).join(",");
         // The default data directory of a member with that name.
         let ending = if invocation.mode() == Mode::Native { "graven" } else { "etcd" };
-        let revisions = if flags.is_changed(BUMP.name) { Revisions::Kept } else { Revisions::Skipped };
+        // A bump is a minimum: by itself it may stay below the revisions of an earlier recovery.
+        let is_planned = flags.is_changed(BUMP.name) && raise == 0;
+        let revisions = if is_planned { Revisions::Kept } else { Revisions::Skipped };
         Ok(Destination {
             revisions: (invocation.mode() == Mode::Native).then_some(revisions),
             data_dir: if data_dir.is_empty() { format!("{name}.{ending}").into() } else { data_dir.into() },
@@ -119,6 +122,14 @@ impl Destination {
                 "the new cluster {cluster_id:x} continues at a far higher revision, so that none is used twice; if no \
                  write is lost, --bump-revision 0 keeps the revisions\n"
             ));
+        }
+        if self.revisions.is_none() {
+            log::warn(
+                "clients miss changes if they have seen a later revision than the restored one, as after lost writes or \
+                 a recovery by Graven, which even a bump of a billion does not reach; gravenutl snapshot restore \
+                 skips all such revisions",
+                &[],
+            );
         }
         Ok(cluster_id)
     }
