@@ -1,5 +1,6 @@
 //! The steps in which the library has the directory, between two runs of the member.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::thread;
@@ -61,14 +62,15 @@ fn random_transaction(run: &mut Run, store: &Store) -> Result<()> {
     let (key, range_end) = (data::key(OBJECTS, object), data::key(OBJECTS, object + 1));
     let deletion = Op::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false });
     ops.insert(run.rng.below(ops.len() + 1), deletion);
-    let (commits, mut writes) = (!run.rng.one_in(3), Writes::new());
-    let mut checked = Ok(());
+    let commits = !run.rng.one_in(3);
+    let last_attempt = Cell::new(Ok(Writes::new()));
     let result = store.transaction(|txn| {
-        writes.clear();
-        checked = ops.iter().try_for_each(|op| execute(op, txn, &run.model, &mut writes));
+        let mut writes = Writes::new();
+        let checked = ops.iter().try_for_each(|op| execute(op, txn, &run.model, &mut writes));
+        last_attempt.set(checked.map(|()| writes));
         if commits { Ok(()) } else { Err(anyhow!("the closure gives up")) }
     });
-    checked?;
+    let writes = last_attempt.into_inner()?;
     ensure!(result.is_ok() == commits, "the transaction has returned {result:?}");
     let revision = run.model.revision + 1;
     for (key, write) in writes.into_iter().filter(|_| commits) {
@@ -187,11 +189,11 @@ fn contend(model: &mut Model, store: &Store) -> Result<()> {
 fn count(store: &Store) -> Result<Vec<Report>> {
     let (mut increments, mut reports) = (0, Vec::new());
     while increments < INCREMENTS {
-        let (before, mut runs) = (store.revision()?, 0);
+        let (before, runs) = (store.revision()?, Cell::new(0));
         let read = store.transaction(|txn| {
-            runs += 1;
+            runs.update(|runs| runs + 1);
             let counter = txn.get("counter")?;
-            if runs > 1 {
+            if runs.get() > 1 {
                 return anyhow::Ok(Some([counter, txn.get("owner")?]));
             }
             let number: usize = counter.map_or(Ok(0), |text| String::from_utf8_lossy(&text).parse())?;

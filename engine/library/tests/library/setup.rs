@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use graven::{Options, Store};
+use graven::{Options, Store, Transaction};
 use harness::test_support;
 use tempfile::TempDir;
 
@@ -69,4 +69,10 @@ impl Clock {
     pub(crate) fn advance(&self, seconds: u64) {
         self.0.fetch_add(seconds, Ordering::SeqCst);
     }
+}
+
+/// Lets the closure of a transaction change the variables of a test, such as a count of its attempts.
+pub(crate) fn with_effects<T>(body: impl FnMut(&mut Transaction) -> T) -> impl Fn(&mut Transaction) -> T {
+    let body = std::cell::RefCell::new(body);
+    move |txn| body.borrow_mut()(txn)
 }

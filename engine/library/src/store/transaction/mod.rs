@@ -175,9 +175,19 @@ impl Store {
     /// assert_eq!(job.unwrap(), b"send the invoice");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    ///
+    /// The closure cannot change what it has captured, because a second attempt would miss what the first has taken. To
+    /// write from an iterator that runs only once, use [`Store::begin_exclusive`].
+    ///
+    /// ```compile_fail,E0596
+    /// # let store = graven::Store::temporary()?;
+    /// let mut rows = vec!["a", "b"];
+    /// store.transaction(|txn| rows.drain(..).try_for_each(|row| txn.put(row, "")))?;
+    /// # Ok::<(), graven::Error>(())
+    /// ```
     pub fn transaction<T, E: From<Error>>(
         &self,
-        mut body: impl FnMut(&mut Transaction) -> Result<T, E>,
+        body: impl Fn(&mut Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
         let mut unrecorded = TypeRecords::default();
         let value = commit::run(self, &mut |txn: &mut Transaction| {

@@ -12,6 +12,7 @@ use rand::seq::SliceRandom as _;
 use super::naive::{Key, Range, Record, Write};
 use super::transactions::write_to;
 use super::{TTL, Test};
+use crate::setup::with_effects;
 
 /// Each queued transaction changes this key, so the first attempt of a closure has a conflict.
 const CONTENDED: &[u8] = b"contended";
@@ -91,7 +92,7 @@ impl Test<'_> {
             // It keeps all later requests in the queue, until it is dropped.
             let mut block = Some(store.member().begin_exclusive().unwrap());
             let threads: Vec<_> = queue.iter().map(|queued| submit(scope, store, queued)).collect();
-            let result = store.transaction(|txn| {
+            let result = store.transaction(with_effects(|txn| {
                 attempts += 1;
                 found = reads.iter().map(|read| read.real(txn)).collect::<Result<_>>()?;
                 block.take_if(|_| attempts > 1);
@@ -100,7 +101,7 @@ impl Test<'_> {
                     Ending::Error => Err(Error::EmptyKey),
                     _ => Ok(()),
                 }
-            });
+            }));
             (result, threads.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>())
         });
         assert_eq!(result, if ending == Ending::Error { Err(Error::EmptyKey) } else { Ok(()) });

@@ -12,6 +12,7 @@ use rand::seq::IteratorRandom as _;
 use super::Test;
 use super::keyspaces::prefixed;
 use super::naive::{Key, Model, Range, Write};
+use crate::setup::with_effects;
 
 pub(super) struct Open {
     real: Transaction,
@@ -81,13 +82,13 @@ impl Test<'_> {
             return;
         }
         let mut writes = Vec::new();
-        let result = store.transaction(|real| {
+        let result = store.transaction(with_effects(|real| {
             // The model's steps need to own the transaction.
             let txn = self.fill_exclusive(store, std::mem::replace(real, store.begin()?));
             *real = txn.real;
             writes = txn.writes;
             if commits { Ok(()) } else { Err(Error::Closed) }
-        });
+        }));
         assert_eq!(result, if commits { self.apply(&writes).map(drop) } else { Err(Error::Closed) });
     }
 

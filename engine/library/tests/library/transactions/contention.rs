@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{increment, number};
 use crate::held_log::Log;
-use crate::setup::{new_store, small};
+use crate::setup::{new_store, small, with_effects};
 
 #[test]
 fn threads_share_syncs_and_no_closure_runs_more_than_twice() {
@@ -19,7 +19,9 @@ fn threads_share_syncs_and_no_closure_runs_more_than_twice() {
         let (_dir, store, log) = Log::with_store();
         let work = |thread: u8| {
             let mut attempts = 0;
-            store.transaction(|txn| increment(txn, [thread % keys]).map(|_| attempts += 1)).unwrap();
+            store
+                .transaction(with_effects(|txn| increment(txn, [thread % keys]).map(|_| attempts += 1)))
+                .unwrap();
             assert!(attempts <= 2, "{attempts} attempts");
         };
         assert_eq!(log.write_together(&store, 32, work), 2, "{keys} keys");
@@ -54,7 +56,7 @@ fn a_closure_does_not_starve_beside_direct_writes() {
                 }
                 increment(txn, "hot")
             };
-            store.transaction(body).map(|_| attempts)
+            store.transaction(with_effects(body)).map(|_| attempts)
         };
         let attempts: Vec<_> = (0..20).map(count_attempts).collect();
         is_done.store(true, Ordering::SeqCst);

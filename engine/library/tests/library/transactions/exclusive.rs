@@ -13,7 +13,7 @@ use harness::test_support::wait_until;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::{increment, number};
-use crate::setup::{Clock, contents, new_store, small};
+use crate::setup::{Clock, contents, new_store, small, with_effects};
 
 const TTL: Duration = Duration::from_secs(1000);
 /// Enough keys for about ten runs.
@@ -51,10 +51,10 @@ fn a_closure_exceeds_a_log_entry_and_commits_at_one_revision() {
     let error = fill(&mut store.begin().unwrap()).unwrap_err();
     assert!(matches!(error, Error::TooLarge { .. }) && error.to_string().contains("Store::begin_exclusive"));
 
-    let committed = store.transaction(|txn| {
+    let committed = store.transaction(with_effects(|txn| {
         attempts += 1;
         fill(txn)
-    });
+    }));
     assert_eq!((committed, attempts), (Ok(()), 1));
     drop(store);
     let store = small().open(&dir).unwrap();
@@ -87,7 +87,7 @@ fn overwritten_values_do_not_make_a_closure_exclusive() {
 fn increment_beside_a_write(written: &str, further_reads: u32) -> (u64, u32) {
     let (_dir, store) = new_store(&small_buffer());
     let mut attempts = 0;
-    let result = store.transaction(|txn| {
+    let result = store.transaction(with_effects(|txn| {
         attempts += 1;
         increment(txn, "counter")?;
         (0..further_reads).try_for_each(|number| txn.get(key(number)).map(drop))?;
@@ -98,7 +98,7 @@ fn increment_beside_a_write(written: &str, further_reads: u32) -> (u64, u32) {
         assert_eq!(store.sync(), Err(Error::WouldDeadlock));
         // The transaction has the newest view now.
         txn.get("other")
-    });
+    }));
     assert_eq!(result.unwrap().is_some(), written == "other");
     (number(store.get("counter").unwrap()), attempts)
 }
@@ -119,7 +119,7 @@ fn a_closure_runs_again_only_if_its_reads_may_be_outdated_when_it_becomes_exclus
 fn a_closure_that_grows_in_its_second_attempt_or_ignores_the_conflict_runs_exclusively() {
     let (_dir, store) = new_store(&small_buffer());
     let mut attempts = 0;
-    let result = store.transaction(|txn| {
+    let result = store.transaction(with_effects(|txn| {
         attempts += 1;
         let count = increment(txn, "counter")?;
         if attempts == 1 {
@@ -128,7 +128,7 @@ fn a_closure_that_grows_in_its_second_attempt_or_ignores_the_conflict_runs_exclu
             let _ = fill(txn, "");
         }
         Ok::<_, Error>(count)
-    });
+    }));
     assert_eq!((result, attempts, contents(&store).len()), (Ok(11), 3, KEYS as usize + 1));
 }
 
@@ -136,14 +136,14 @@ fn a_closure_that_grows_in_its_second_attempt_or_ignores_the_conflict_runs_exclu
 fn a_closure_with_many_reads_and_few_writes_is_serializable_and_blocks_no_write_at_first() {
     let (_dir, store) = new_store(&small_buffer());
     let mut attempts = 0;
-    let result = store.transaction(|txn| {
+    let result = store.transaction(with_effects(|txn| {
         attempts += 1;
         let sum = (0..KEYS).map(|index| txn.get(key(index)).map(number)).sum::<Result<u64>>()?;
         if attempts == 1 {
             put_from_another_thread(&store, &key(3), 10);
         }
         txn.put("sum", sum.to_be_bytes())
-    });
+    }));
     assert_eq!((result, attempts, number(store.get("sum").unwrap())), (Ok(()), 2, 10));
 }
 

@@ -12,7 +12,7 @@ use std::thread;
 
 use graven::{Batch, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Store, Transaction};
 
-use crate::setup::{contents, new_store, small};
+use crate::setup::{contents, new_store, small, with_effects};
 
 fn number(value: Option<Vec<u8>>) -> u64 {
     value.map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().unwrap()))
@@ -27,13 +27,13 @@ fn increment(txn: &mut Transaction, key: impl AsRef<[u8]>) -> Result<u64> {
 /// Runs `body` in the second attempt of a closure, which has the turn.
 fn in_second_attempt<T>(store: &Store, mut body: impl FnMut(&mut Transaction) -> Result<T>) -> Result<T> {
     let mut is_first = true;
-    let result = store.transaction(|txn| {
+    let result = store.transaction(with_effects(|txn| {
         if !std::mem::take(&mut is_first) {
             return body(txn).map(Some);
         }
         increment(txn, "attempts")?;
         thread::scope(|scope| scope.spawn(|| store.put("attempts", [0; 8])).join().unwrap()).map(|_| None)
-    });
+    }));
     result.map(|value| value.expect("the first attempt has a conflict"))
 }
 

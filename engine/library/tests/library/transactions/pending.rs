@@ -11,7 +11,7 @@ use harness::test_support;
 
 use super::{in_second_attempt, increment, number};
 use crate::held_log::Log;
-use crate::setup::{new_store, small};
+use crate::setup::{new_store, small, with_effects};
 
 impl Log {
     /// Calls `body` while a transaction that sets `n` to 1 waits for the log. `body` may release it.
@@ -149,7 +149,7 @@ fn a_closure_without_writes_runs_again_after_a_pending_key_with_a_lease() {
                 log.hold(false);
                 Ok(())
             };
-            store.transaction(read).unwrap();
+            store.transaction(with_effects(read)).unwrap();
         })
     });
     assert_eq!(attempts, 3);
@@ -173,14 +173,14 @@ fn sees_ended_lease(
             wait_for(1);
             scope.spawn(|| store.transaction(|txn| increment(txn, "n")).unwrap());
             wait_for(2);
-            let _ = store.transaction(|txn| {
+            let _ = store.transaction(with_effects(|txn| {
                 last = (number(txn.get("n")?), has_key(txn)?);
                 if last.0 == 0 {
                     return txn.put("conflict", "");
                 }
                 log.hold(false);
                 end(txn)
-            });
+            }));
         })
     });
     assert_eq!(last.0, 2);

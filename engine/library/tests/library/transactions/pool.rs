@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use graven::{Error, Options, Result, Store, Transaction};
 use harness::test_support::TIMEOUT;
 
-use crate::setup::{new_store, small};
+use crate::setup::{new_store, small, with_effects};
 
 type Job = fn(&Store) -> Result<()>;
 
@@ -94,7 +94,7 @@ fn a_closure_does_not_wait_for_its_own_transaction() {
         // After a conflict, the second attempt is exclusive from its start.
         for has_conflict in [false, true] {
             let mut attempts = 0;
-            let synced = store.transaction(|txn| {
+            let synced = store.transaction(with_effects(|txn| {
                 attempts += 1;
                 txn.get("order")?;
                 if has_conflict && attempts == 1 {
@@ -102,7 +102,7 @@ fn a_closure_does_not_wait_for_its_own_transaction() {
                 }
                 txn.put("large", [0; 2000])?;
                 Ok::<_, Error>(store.sync())
-            });
+            }));
             done.send((synced, attempts)).unwrap();
         }
     });
