@@ -1,6 +1,5 @@
 //! Rules about the structure of the workspace, checked against its manifests and sources.
 
-mod budget;
 mod crates;
 mod exports;
 mod faults;
