@@ -7,6 +7,7 @@ mod modules;
 mod orphans;
 mod sources;
 mod test_rules;
+mod thresholds;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use base::threads::Kind;
+use base::thresholds::inherited;
 use shuttle::scheduler::RandomScheduler;
 use shuttle::sync::{Barrier, Mutex, mpsc};
 use shuttle::{Config, Runner, thread};

@@ -43,6 +43,8 @@ pub use starter::Starter;
 pub use system::time_since_boot;
 pub use wakes::{WakeBatch, WakeRelay};
 
+use crate::thresholds::inherited;
+
 /// A thread that is not required ends after this long without work.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 

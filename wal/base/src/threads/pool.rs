@@ -6,8 +6,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, mem};
 
-use super::Kind;
 use super::sync::{self, Condvar, JoinHandle, Mutex, MutexGuard, Retry, Starter};
+use super::{Kind, inherited};
 
 /// After a failed start, a pool tries no further thread for this long, unless a job would have none.
 const START_BACKOFF: Duration = Duration::from_millis(10);
@@ -79,7 +79,7 @@ impl Pool {
     /// Queues `job`. If the pool has no thread and none can start, the caller runs it; [`Pool::keep`] prevents that. After
     /// [`Pool::join`] it is dropped.
     pub fn run(&self, job: impl FnOnce() + Send + 'static) {
-        self.push(Box::new(job));
+        self.push(Box::new(inherited(job)));
     }
 
     fn push(&self, job: Job) {
@@ -99,6 +99,7 @@ impl Pool {
 
     /// Drops `job` and returns false, unless a thread can start it now.
     pub fn try_run(&self, job: impl FnOnce() + Send + 'static) -> bool {
+        let job = inherited(job);
         let mut state = self.0.state();
         if let Some(thread) = state.sleeping.pop() {
             state.queue.push_back(Box::new(job));

@@ -12,8 +12,8 @@ use std::sync::{Mutex, OnceLock, Weak};
 use std::thread::{Builder, JoinHandle, Scope, ScopedJoinHandle};
 
 use crate::threads::kind::Kind;
-use crate::threads::lock;
 use crate::threads::system::BlockedSignals;
+use crate::threads::{inherited, lock};
 
 /// Fixed, so that a program's `RUST_MIN_STACK` cannot make it too small. Only the part that is used takes memory.
 const STACK_BYTES: usize = 2 << 20;
@@ -95,6 +95,7 @@ fn spawn_named<T: Send + 'static>(
     name: String,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
+    let run = inherited(run);
     let Some((work, handle)) = take_reserved(&name) else {
         return start(kind, name, |builder| builder.spawn(body(kind, run)));
     };
@@ -109,7 +110,7 @@ pub fn spawn_scoped<'scope, T: Send + 'scope>(
     run: impl FnOnce() -> T + Send + 'scope,
 ) -> io::Result<ScopedJoinHandle<'scope, T>> {
     let _blocked = BlockedSignals::new();
-    start(kind, kind.name().to_owned(), |builder| builder.spawn_scoped(scope, body(kind, run)))
+    start(kind, kind.name().to_owned(), |builder| builder.spawn_scoped(scope, body(kind, inherited(run))))
 }
 
 type Work = SyncSender<Box<dyn FnOnce() + Send>>;

@@ -12,9 +12,9 @@ use std::time::Duration;
 use std::{io, mem};
 
 use crate::threads::kind::Kind;
-use crate::threads::lock;
 use crate::threads::start::{spawn, spawn_without_signals};
 use crate::threads::system::KernelThread;
+use crate::threads::{inherited, lock};
 
 /// Other writes wait for the caller meanwhile. An owner that sleeps needs far less, unless the cores are overloaded.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(10);
@@ -77,7 +77,7 @@ impl Starter {
         if is_owner || owner.thread.is_scheduled_like_caller() {
             return spawn_without_signals(kind, run);
         }
-        owner.request(kind, Box::new(run))
+        owner.request(kind, Box::new(inherited(run)))
     }
 
     /// For the owner: starts the threads that callers have asked for.

@@ -1,0 +1,53 @@
+//! Checks that the seeds of a model take the path behind each threshold, and that the model finds a bug there.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
+
+use super::draw::lock;
+use super::{Draw, Row};
+
+/// A bug must be found with one of this many seeds that reach it.
+const MAX_SEEDS_PER_BUG: usize = 12;
+
+/// The seeds that a model has run with shrunk thresholds, and the paths that each has taken.
+#[derive(Default)]
+pub struct Paths(Mutex<Vec<(u64, Draw)>>);
+
+#[expect(clippy::print_stdout, reason = "only tests call these, and a failed one shows the output")]
+impl Paths {
+    /// Runs one seed of a model, with the thresholds that this seed draws. A thread that the model starts itself must
+    /// wrap its work in [`super::inherited`].
+    pub fn run<T>(&self, seed: u64, model: impl FnOnce() -> T) -> T {
+        let draw = Draw::new(seed);
+        lock(&self.0).push((seed, draw.clone()));
+        draw.run(model)
+    }
+
+    /// The names of the rows whose path no seed has taken. It prints the uses of each row.
+    pub fn untaken(&self, rows: &[Row]) -> Vec<&'static str> {
+        let runs = lock(&self.0);
+        let is_untaken = |row: &&Row| {
+            let uses: u64 = runs.iter().map(|(_, draw)| draw.uses(**row)).sum();
+            println!("{}: {uses} uses", row.name);
+            uses == 0
+        };
+        rows.iter().filter(is_untaken).map(|row| row.name).collect()
+    }
+
+    /// Plants the bug of each row that has one, and repeats the seeds that have reached it, those with the most uses
+    /// first. Returns the names of the rows with which all of them still pass. A panic counts as a failure.
+    pub fn undetected(&self, rows: &[Row], passes: impl Fn(u64) -> bool) -> Vec<&'static str> {
+        let runs = lock(&self.0).clone();
+        let is_undetected = |row: &&Row| {
+            let mut reaching = Vec::from_iter(runs.iter().filter(|(_, draw)| draw.has_reached_bug(**row)));
+            reaching.sort_by_key(|(seed, draw)| (std::cmp::Reverse(draw.uses(**row)), *seed));
+            let still_passes = |&&(seed, _): &&(u64, Draw)| {
+                println!("seed {seed} with the bug of {}", row.name);
+                let run = || Draw::with_bug(seed, **row).run(|| passes(seed));
+                catch_unwind(AssertUnwindSafe(run)).unwrap_or(false)
+            };
+            !reaching.is_empty() && reaching.iter().take(MAX_SEEDS_PER_BUG).all(still_passes)
+        };
+        rows.iter().filter(is_undetected).map(|row| row.name).collect()
+    }
+}
