@@ -1,6 +1,5 @@
 //! Rules about the structure of the workspace, checked against its manifests and sources.
 
-mod budget;
 mod crates;
 mod exports;
 mod faults;
@@ -8,6 +7,7 @@ mod modules;
 mod orphans;
 mod sources;
 mod test_rules;
+mod thresholds;
 
 use std::fs;
 use std::path::{Path, PathBuf};
