@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use base::mutants::{DriverFault, Fault, Mutant, plant_fault};
 use base::threads::Kind;
+use base::thresholds::inherited;
 use harness::test_size;
 use harness::test_size::sized;
 
