@@ -27,8 +27,9 @@ const BEFORE_MIGRATION: u8 = 0;
 pub(crate) struct TypeRecord {
     pub(crate) table: Box<str>,
     pub(crate) key: Vec<u8>,
+    /// The types, and the migrations that the table had when it was opened.
     pub(crate) value: Vec<u8>,
-    /// The table's prefix and the value, so that the records of one table are neighbors in [`TypeRecords`].
+    /// The table's prefix and the types, so that the records of one table are neighbors in [`TypeRecords`].
     id: Arc<[u8]>,
     /// The table had no record when it was opened, and entries of other types.
     pub(crate) misfit: Option<Error>,
@@ -52,6 +53,21 @@ impl TypeRecord {
         }
     }
 
+    fn types(&self) -> &[u8] {
+        split_migrations(&self.value).0
+    }
+
+    /// Takes the migrations of a record's value.
+    pub(crate) fn with_migrations_of(self, stored: &[u8]) -> TypeRecord {
+        TypeRecord { value: [self.types(), split_migrations(stored).1].concat(), ..self }
+    }
+
+    /// The value that replaces `stored` if the entries get these types without a conversion. A migration away from them
+    /// is then due again.
+    pub(crate) fn replacing(&self, stored: &[u8]) -> Vec<u8> {
+        encode(self.types(), migrations(stored).filter(|[old, _]| !have_same_names(old, self.types())))
+    }
+
     /// Whether the record's key has a value. Fails if that has other types.
     pub(crate) fn is_stored(&self, stored: Option<&[u8]>) -> Result<bool> {
         stored.map_or(Ok(false), |stored| check_types(&self.table, stored, &self.value).map(|()| true))
@@ -70,12 +86,15 @@ impl TypeRecord {
 
 /// Fails unless the record's value `stored` has the types of the [`TypeRecord::value`] `given`.
 pub(crate) fn check_types(table: &str, stored: &[u8], given: &[u8]) -> Result<()> {
-    let (current, _) = split_migrations(stored);
-    if current == given {
+    let (stored_types, given_types) = (split_migrations(stored).0, split_migrations(given).0);
+    if stored_types == given_types {
         return Ok(());
     }
-    let is_replaced = migrations(stored).any(|[old, new]| old == given && have_same_names(old, new));
-    if have_same_names(current, given) && !is_replaced {
+    // `stored` may be from before the migration, which only `given` then knows.
+    let is_replaced = migrations(stored)
+        .chain(migrations(given))
+        .any(|[old, new]| (old == stored_types || old == given_types) && have_same_names(old, new));
+    if have_same_names(stored_types, given_types) && !is_replaced {
         return Ok(());
     }
     Err(wrong_type(table, stored, given))
@@ -108,12 +127,14 @@ fn migrations(stored: &[u8]) -> impl Iterator<Item = [&[u8]; 2]> {
 pub(crate) struct Migration<'r> {
     pub(crate) old: &'r TypeRecord,
     pub(crate) new: &'r TypeRecord,
+    /// Whether a new type is the program's own, so that its name may once have meant another format.
+    pub(crate) has_own_type: bool,
 }
 
 impl Migration<'_> {
     /// Whether a table whose record has this value must be converted. Fails if the record does not tell.
     pub(crate) fn is_due(&self, stored: &[u8]) -> Result<bool> {
-        let (old, new) = (&self.old.value[..], &self.new.value[..]);
+        let (old, new) = (self.old.types(), self.new.types());
         let (current, _) = split_migrations(stored);
         // The current types alone do not tell, because a later migration may have brought the old ones back.
         if self.is_listed(stored) {
@@ -132,25 +153,20 @@ impl Migration<'_> {
         // successor, while the copy that reads the old entries got another one.
         let mut known = migrations(stored).map(|[old, _]| old).chain([current]);
         match known.any(|types| have_same_names(types, new)) {
-            true if has_path(new) => Err(self.ambiguous(stored)),
+            true if self.has_own_type => Err(self.ambiguous(stored)),
             true => Ok(false),
             false => Err(wrong_type(&self.old.table, stored, old)),
         }
     }
 
     fn keeps_names(&self) -> bool {
-        have_same_names(&self.old.value, &self.new.value)
+        have_same_names(self.old.types(), self.new.types())
     }
 
     fn is_listed(&self, stored: &[u8]) -> bool {
-        migrations(stored).any(|[old, new]| {
-            let has_old = if self.keeps_names() {
-                old == self.old.value
-            } else {
-                have_same_names(old, &self.old.value)
-            };
-            has_old && have_same_names(new, &self.new.value)
-        })
+        let is_same =
+            |listed, types| if self.keeps_names() { listed == types } else { have_same_names(listed, types) };
+        migrations(stored).any(|[old, new]| is_same(old, self.old.types()) && is_same(new, self.new.types()))
     }
 
     fn ambiguous(&self, stored: &[u8]) -> Error {
@@ -166,23 +182,18 @@ impl Migration<'_> {
 
     /// The value that replaces the record's value `stored`.
     pub(crate) fn recorded_in(&self, stored: &[u8]) -> Vec<u8> {
-        let mut value = with_types(stored, self.new);
-        if !self.is_listed(stored) {
-            value.extend(
-                [&[BEFORE_MIGRATION][..], &self.old.value, &[BEFORE_MIGRATION], &self.new.value].concat(),
-            );
-        }
-        value
+        let added = (!self.is_listed(stored)).then(|| [self.old.types(), self.new.types()]);
+        encode(self.new.types(), migrations(stored).chain(added))
     }
 }
 
-/// A record's value with other types, and the same migrations.
-pub(crate) fn with_types(stored: &[u8], types: &TypeRecord) -> Vec<u8> {
-    [&types.value, split_migrations(stored).1].concat()
+/// A record's value.
+fn encode<'v>(types: &'v [u8], migrations: impl Iterator<Item = [&'v [u8]; 2]>) -> Vec<u8> {
+    Vec::from_iter(std::iter::once(types).chain(migrations.flatten())).join(&BEFORE_MIGRATION)
 }
 
-/// The types of Rust and of Graven have none, and neither has a name that a program has chosen.
-fn has_path(types: &[u8]) -> bool {
+/// The types of Rust and of Graven have none.
+pub(crate) fn has_path(types: &[u8]) -> bool {
     types.windows(2).any(|pair| pair == b"::")
 }
 
@@ -257,7 +268,7 @@ impl TypeRecords {
         let mut same_table =
             self.0.range(prefix..).map(|(_, other)| other).take_while(|other| other.key == record.key);
         same_table
-            .find(|other| other.value != record.value)
+            .find(|other| other.types() != record.types())
             .map_or(Ok(()), |other| Err(wrong_type(&record.table, &other.value, &record.value)))
     }
 }

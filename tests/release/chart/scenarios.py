@@ -302,7 +302,8 @@ def bitnami(release: Release) -> None:
         release.ctl(0, user, "put", "key", "value")
         release.ctl(0, user, "snapshot", "save", "/var/lib/graven/bitnami.db")
     del release.values["extraEnv"]
-    restore(release, 0, "migrated", "snapshot", "restore", "/var/lib/graven/bitnami.db", scheme="https")
+    restore(release, 0, "migrated", "snapshot", "restore", "/var/lib/graven/bitnami.db", "--bump-revision", "0",
+            scheme="https")
     assert "Authentication Status: true" in release.ctl(1, user, "auth", "status")
     release.step("the keys and the root password of another cluster are taken over")
 

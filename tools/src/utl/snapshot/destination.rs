@@ -125,9 +125,8 @@ impl Destination {
         }
         if self.revisions.is_none() {
             log::warn(
-                "clients miss changes if they have seen a later revision than the restored one, as after lost writes or \
-                 a recovery by Graven, which even a bump of a billion does not reach; gravenutl snapshot restore \
-                 skips all such revisions",
+                "a client that has seen a later revision than the restored one will miss changes; if writes were lost, \
+                 or Graven has recovered this cluster before, restore with gravenutl, which skips those revisions",
                 &[],
             );
         }

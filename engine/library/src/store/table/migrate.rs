@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use super::value::type_path;
 use super::{Key, Table, TableDefinition, Value};
 use crate::key_range::successor;
-use crate::type_record::{Migration, TypeRecord};
+use crate::type_record::{Migration, TypeRecord, has_path};
 use crate::{Error, LeaseId, Result, Store, Transaction, View};
 
 /// The buffer of the transaction. Its commit keeps three times as much of changed pages.
@@ -25,7 +26,7 @@ impl Store {
     ///
     /// **The old type keeps its [name](Value::recorded_name), and the new one gets another**, such as `UserV2`. Both may
     /// move between modules. A migration that has not run never succeeds without converting. It fails with
-    /// [`Error::WrongType`] if the table has neither types, and with [`Error::InvalidArgument`] if the names do not tell
+    /// [`Error::WrongType`] if the table has neither the old nor the new types, and with [`Error::InvalidArgument`] if the names do not tell
     /// which of them it has, or if the definitions are of different tables.
     ///
     /// ```
@@ -54,9 +55,9 @@ impl Store {
         }
         let migrated = Table::<NewK, NewV>::unopened(self.keyspace(new.name)?, None);
         let old_table = Table::<K, V>::unopened(self.keyspace(old.name)?, None);
-        let migration = Migration { old: &old_table.record, new: &migrated.record };
+        let migration = old_table.migration_to(&migrated);
         // Otherwise the table would still open with the old types, and each start would convert it again.
-        if migration.old.value == migration.new.value {
+        if Table::<K, V>::record_of(old.name).value == Table::<NewK, NewV>::record_of(new.name).value {
             let reason = format!(
                 "the old and new types of {:?} have the same recorded names; give the new one another, such as UserV2",
                 old.name
@@ -80,7 +81,7 @@ impl Store {
         if stored.map_or(Ok(true), |stored| migration.is_due(&stored))? {
             old_table.finish_migration(txn, &migrated, convert)?;
         }
-        Ok(migrated)
+        Ok(Table::unopened(migrated.keyspace, None))
     }
 
     /// The history of a table of an older store must have its old types. Other types are left to the caller's check.
@@ -117,7 +118,12 @@ impl<K: Key, V: Value> Table<K, V> {
         let txn = store.begin_migration()?;
         txn.check_types(&self.record)?;
         self.finish_migration(txn, &new, convert)?;
-        Ok(new)
+        Ok(Table::unopened(new.keyspace, None))
+    }
+
+    fn migration_to<'t, NewK: Key, NewV: Value>(&'t self, new: &'t Table<NewK, NewV>) -> Migration<'t> {
+        let has_own_type = has_path(type_path::<(NewK, NewV)>().as_bytes());
+        Migration { old: &self.record, new: &new.record, has_own_type }
     }
 
     fn finish_migration<NewK: Key, NewV: Value, E: From<Error>>(
@@ -127,7 +133,7 @@ impl<K: Key, V: Value> Table<K, V> {
         mut convert: impl FnMut(K, V) -> Result<(NewK, NewV), E>,
     ) -> Result<(), E> {
         let stored = txn.get(&self.record.key)?.unwrap_or_default();
-        let record = Migration { old: &self.record, new: &new.record }.recorded_in(&stored);
+        let record = self.migration_to(new).recorded_in(&stored);
         txn.replace_record(&new.record.key, Some(&record))?;
         let mut target = txn.table(new);
         target.delete_range(..)?;

@@ -269,7 +269,10 @@ impl<K: Key, V: Value> Table<K, V> {
     }
 
     fn unopened(keyspace: Keyspace, misfit: Option<Error>) -> Table<K, V> {
-        let mut record = Self::record_of(keyspace.name());
+        let record = Self::record_of(keyspace.name());
+        // After an error, each call meets it again.
+        let stored = keyspace.store().get(&record.key).unwrap_or_default().unwrap_or_default();
+        let mut record = record.with_migrations_of(&stored);
         record.misfit = misfit;
         Table { codec: Codec::new(&keyspace), keyspace, record: Arc::new(record) }
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::range::encode_range;
 use super::{AsKey, AsValue, Key, KeyPrefix, Table, TableIter, TableRange, Value};
-use crate::type_record::with_types;
 use crate::{LeaseId, Result, Transaction, TransactionIter, TransactionKeys, TransactionKeyspace};
 
 /// A [`Table`] within a [`Transaction`]. Its methods are those of the transaction, with the table's types.
@@ -162,7 +161,7 @@ impl<K: Key, V: Value> TransactionTable<'_, K, V> {
     pub fn record_types(&mut self) -> Result<()> {
         let record = &self.table.record;
         let stored = self.txn.fail_on_error(self.txn.get(&record.key))?.unwrap_or_default();
-        self.replace_record(Some(&with_types(&stored, record)))
+        self.replace_record(Some(&record.replacing(&stored)))
     }
 
     /// Removes the record of the table's types, whichever they are. With `delete_range(..)` nothing remains of the

@@ -247,7 +247,10 @@ impl<K: Key, V: Value> TableEvent<K, V> {
         TableEvent {
             event: self.event.clone(),
             codec: Codec { prefix: Arc::clone(&self.codec.prefix), types: PhantomData },
-            types: Table::<OldK, OldV>::record_of(self.codec.table()).value.into(),
+            types: Table::<OldK, OldV>::record_of(self.codec.table())
+                .with_migrations_of(&self.types)
+                .value
+                .into(),
             stored: self.stored.clone(),
         }
     }

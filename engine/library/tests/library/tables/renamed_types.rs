@@ -113,6 +113,40 @@ fn modules_tell_the_types_of_a_migration_apart_if_their_names_are_equal() {
     assert_wrong_type(store.table(prices::<first::Price>()).map(drop));
     assert_wrong_type(store.table(prices::<second::Price>()).map(drop));
     assert_ambiguous(migrate::<moved::Price, second::Price>(&store));
+    assert_ambiguous(migrate::<first::Price, third::Price>(&store));
+}
+
+#[test]
+fn the_history_before_a_migration_between_modules_has_the_old_type() {
+    let (_dir, store) = new_store(&small());
+    let before = with_price::<first::Price>(&store);
+    let migrated = migrate::<first::Price, second::Price>(&store).unwrap();
+    for table in [migrated, store.table(prices::<second::Price>()).unwrap()] {
+        assert_wrong_type(store.view_at(before).unwrap().table(&table).get(7).map(drop));
+        let event = &table.watch_after(.., before - 1).unwrap().recv().unwrap()[0];
+        assert_wrong_type(event.value().map(drop));
+        assert_wrong_type(event.with_types::<u32, third::Price>().value().map(drop));
+        assert_eq!(event.with_types::<u32, first::Price>().value().unwrap().unwrap().euros(), 12.5);
+    }
+}
+
+#[test]
+fn a_migrated_table_keeps_its_migrations_when_the_store_is_emptied() {
+    let (_dir, store) = new_store(&small());
+    let table = migrate::<first::Price, renamed::PriceV2>(&store).unwrap();
+    store.delete_range(..).unwrap();
+    table.put(7, renamed::PriceV2(12.5)).unwrap();
+    assert_eq!(euros(migrate::<first::Price, renamed::PriceV2>(&store)), Ok(12.5));
+}
+
+#[test]
+fn a_migration_is_due_again_after_its_old_name_is_recorded() {
+    let (_dir, store) = new_store(&small());
+    with_price::<first::Price>(&store);
+    migrate::<first::Price, renamed::PriceV2>(&store).unwrap();
+    let renamed_back = Table::<u32, second::Price>::new(store.keyspace("prices").unwrap());
+    store.transaction(|txn| txn.table(&renamed_back).record_types()).unwrap();
+    assert_eq!(euros(migrate::<second::Price, renamed_and_moved::PriceV2>(&store)), Ok(12.5));
 }
 
 #[test]
