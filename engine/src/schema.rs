@@ -37,8 +37,8 @@ pub(crate) const DROPPED: Bucket = Bucket(12);
 pub(crate) const LONG_LEASE_KEYS: Bucket = Bucket(13);
 /// Dictionary id BE8 + part -> a dictionary of compressed values, or its reference count.
 pub(crate) const DICTIONARIES: Bucket = Bucket(14);
-/// The lowest key of a segment of the sorted base -> the segment.
-pub(crate) const SEGMENTS: Bucket = Bucket(15);
+/// The lowest key of a partition of the sorted base -> the partition. Tools show it under the name `segments`.
+pub(crate) const PARTITIONS: Bucket = Bucket(15);
 /// Run id and page, as a number of 16 bytes -> the index of a sorted run, or a part of its entries.
 pub(crate) const RUNS: Bucket = Bucket(16);
 /// Revision -> nothing: the records that stay in their extents for the sorted base.
@@ -60,7 +60,7 @@ pub(crate) const ALL: [(Bucket, &str); 18] = [
     (DROPPED, "dropped"),
     (LONG_LEASE_KEYS, "long_lease_keys"),
     (DICTIONARIES, "dictionaries"),
-    (SEGMENTS, "segments"),
+    (PARTITIONS, "segments"),
     (RUNS, "runs"),
     (KEPT_RECORDS, "kept_records"),
 ];

@@ -8,7 +8,7 @@
 //! | stage | to shrink | to erase |
 //! |---|---|---|
 //! | compaction | | waits until the obsolete records are dropped |
-//! | fold | | the sweep removes them from each segment of the base (`mvcc::base::rewrite`) |
+//! | fold | | the sweep removes them from each partition of the base (`mvcc::base::rewrite`) |
 //! | repack | the extents that compaction has left sparse | all extents with a dropped record |
 //! | rewrite | | the background writer encodes all values by the current settings, with new dictionaries |
 //! | clean | | removes old bytes from the live pages (`btree::space::erasure`) |
@@ -46,7 +46,7 @@ pub(crate) struct Defragmentation {
     erased: Option<Removals>,
     /// It erases, and need not shrink.
     pub(super) only_erases: bool,
-    /// Segments, old dictionaries or free pages could not be replaced.
+    /// Partitions, old dictionaries or free pages could not be replaced.
     pub(super) is_incomplete: bool,
 }
 

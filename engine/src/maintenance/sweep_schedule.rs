@@ -10,7 +10,7 @@
 //! - In ample memory the sweep of a large store may *lag* behind heavy writes, by 1.5 times the data. Most records
 //!   are replaced meanwhile, and need not be moved. And most puts find a head, and need not look into the base.
 //! - Without writes, the rotation is finished.
-//! - A segment is folded early once deltas have cost the readers as much as the fold will. Beyond the memory, large
+//! - A partition is folded early once deltas have cost the readers as much as the fold will. Beyond the memory, large
 //!   deltas are also folded while nothing reads or writes, because each would cost a range a read of the device.
 
 use std::time::{Duration, Instant};
@@ -39,8 +39,8 @@ const MAX_LENT_BYTES: u64 = 384 << 20;
 const STEP_BYTES: u64 = 4 << 20;
 const MIN_LENT_BYTES: u64 = 8 << 20;
 const MAX_UNWRITTEN_BYTES: usize = 16 << 20;
-/// The data of this many segments does not count for the lag. The files of a small store have no room for one.
-const UNLAGGED_SEGMENTS: u64 = 64;
+/// The data of this many partitions does not count for the lag. The files of a small store have no room for one.
+const UNLAGGED_PARTITIONS: u64 = 64;
 /// The lag has at most the writes of about this time, so the sweep follows a light load closely.
 const LAG_TIME: Duration = Duration::from_secs(120);
 const IDLE_AFTER: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ pub(super) struct SweepSchedule {
     /// As of the last step.
     appended_bytes: u64,
     last_write: Instant,
-    /// The last write, or read of a segment with deltas.
+    /// The last write, or read of a partition with deltas.
     last_use: Instant,
     observed_at: Instant,
     last_idle_fold: Option<Instant>,
@@ -122,7 +122,7 @@ impl SweepSchedule {
             (kept_lag as u64 + new_bytes).min(if self.may_lag { max_lag_bytes(store) } else { 0 });
         let lag_bytes = self.stored_lag_bytes(store);
 
-        // Whatever was paid, the oldest segment must not be more than a rotation behind.
+        // Whatever was paid, the oldest partition must not be more than a rotation behind.
         let compacted =
             store.sweep.compacted_bytes().saturating_sub(lag_bytes).max(store.sweep.swept_bytes());
         self.paid_bytes =
@@ -223,7 +223,7 @@ impl SweepSchedule {
             step = store.begin_sweep_for(SweepPurpose::Rotation)?;
         }
         if step.is_some() {
-            // A step pays half for its share of the segments, and half for the records that it moves.
+            // A step pays half for its share of the partitions, and half for the records that it moves.
             self.pay(self.rotation_bytes / 2 / store.count_steps().max(1));
         } else if self.wants_fold(store) {
             if self.fold_bytes < fold_cost(store) {
@@ -255,11 +255,11 @@ fn max_lag_bytes(store: &Store) -> u64 {
         return 0;
     }
     let live_bytes = store.estimate_live_bytes();
-    let by_data = live_bytes.saturating_sub(UNLAGGED_SEGMENTS * store.sweep.shape.segment_bytes as u64);
+    let by_data = live_bytes.saturating_sub(UNLAGGED_PARTITIONS * store.sweep.shape.partition_bytes as u64);
     (by_data + by_data / 2).min((store.tree.pager().process_memory() / 4).saturating_sub(live_bytes))
 }
 
-/// The bytes that the fold of an average segment reads and writes.
+/// The bytes that the fold of an average partition reads and writes.
 fn fold_cost(store: &Store) -> u64 {
-    (2 * store.state.base.map_or(0, |base| base.data_bytes) / store.count_segments().max(1)).max(1)
+    (2 * store.state.base.map_or(0, |base| base.data_bytes) / store.count_partitions().max(1)).max(1)
 }

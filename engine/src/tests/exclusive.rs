@@ -78,7 +78,7 @@ fn change(rng: &mut ChaCha8Rng, write: &mut Write<'_>, model: &mut Model) -> Res
     }
     let value = value(rng);
     let lease = rng.random_range(0..3);
-    // Only a segment without leases has blind puts.
+    // Only a partition without leases has blind puts.
     let lease = if write.store().has_base() && number >= 200 { 0 } else { lease };
     write.put(&key, &value, lease)?;
     put(model, key, value, lease);
@@ -294,7 +294,7 @@ fn direct_loads_match_the_model_and_leak_no_page() {
     let mut direct_loads = 0;
     for seed in test_size::seeds(0..sized(6, 60)) {
         let mut script = Script::new(seed);
-        let wide = BaseShape { segment_bytes: 40 << 10, segment_entries: 128, ..BaseShape::TINY };
+        let wide = BaseShape { partition_bytes: 40 << 10, partition_entries: 128, ..BaseShape::TINY };
         script.store.add_base().unwrap();
         script.store.set_base_shape(if seed % 3 == 1 { BaseShape::TINY } else { wide });
         script.store.set_blind_puts(seed % 4 < 3);

@@ -142,7 +142,7 @@ fn a_range_of_long_values_in_the_base_needs_few_requests() {
     drop(store);
     for is_descending in [false, true] {
         let view = database.open_uncached(|file| file.with_cache_checks(MEMORY_BYTES)).reader().view();
-        // A range has 13 pages. The segments of so small a store have about 25, so it may lie in two.
+        // A range has 13 pages. The partitions of so small a store have about 25, so it may lie in two.
         let requests = [500, 1000, 1500, 2000].map(|first| {
             let keys = KeyRange::from_etcd(key(first).into(), key(first + 48).into());
             // This reads the indexes, and the first and the last page.

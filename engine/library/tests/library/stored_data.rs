@@ -60,7 +60,7 @@ fn write_oldest_part(store: &Store) {
     store.write(&batch).unwrap();
 }
 
-/// Gives a closed store a base with many segments, which the library does only for far more data. The deltas get blind
+/// Gives a closed store a base with many partitions, which the library does only for far more data. The deltas get blind
 /// puts and tombstones, and further blind puts stay in the young layer.
 fn shape_base(dir: &Path) {
     let file = OsFile::open(&files::database(dir)).unwrap();

@@ -68,8 +68,8 @@ pub(crate) struct Reserve {
     /// Set if the reserve holds the deletion of any one key: at least the consecutive pages for the record of the
     /// longest, or 0 if one page is enough.
     pub(crate) longest_key_pages: Option<u64>,
-    /// Set if the tree has a sorted base: the size of its largest segment.
-    pub(crate) segment_bytes: Option<u64>,
+    /// Set if the tree has a sorted base: the size of its largest partition.
+    pub(crate) partition_bytes: Option<u64>,
     /// What the long keys will take more when they are in the base.
     pub(crate) copied_key_bytes: u64,
 }
@@ -154,10 +154,10 @@ impl Tree {
         }
     }
 
-    /// The part of the reserve that only the sweep may use: for the fold of any segment, and the records of one extent.
+    /// The part of the reserve that only the sweep may use: for the fold of any partition, and the records of one extent.
     #[inline]
     fn sweep_pages(&self) -> u64 {
-        let Some(bytes) = self.reserve.segment_bytes else { return 0 };
+        let Some(bytes) = self.reserve.partition_bytes else { return 0 };
         let bytes = bytes.saturating_add(self.reserve.copied_key_bytes);
         // The least reserve is already as large as a very small tree.
         let for_extent = self.pages.file.in_use().saturating_sub(2 * PATH_PAGES).min(EXTENT_PAGES.into());

@@ -54,11 +54,11 @@ struct Step {
 }
 
 impl Fixture {
-    /// The data of the tests fills several segments.
+    /// The data of the tests fills several partitions.
     fn empty(policy: CheckpointPolicy, tick: Duration) -> Fixture {
         let mut fixture = Fixture::without_base(policy, tick);
         fixture.store.add_base().unwrap();
-        fixture.store.set_base_shape(BaseShape { segment_bytes: 512 << 10, ..BaseShape::default() });
+        fixture.store.set_base_shape(BaseShape { partition_bytes: 512 << 10, ..BaseShape::default() });
         fixture.store.publish();
         fixture
     }

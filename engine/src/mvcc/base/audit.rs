@@ -2,8 +2,8 @@
 
 use super::entry::{Entry, Older};
 use super::lookup::Numbers;
+use super::partition::{Partition, RunInfo};
 use super::run::KeyHash;
-use super::segment::{RunInfo, Segment};
 use crate::error::Error;
 use crate::mvcc::Contents;
 use crate::mvcc::compression::Usage;
@@ -29,20 +29,22 @@ impl<'v> Contents<'v> {
     pub(in crate::mvcc) fn audit_base(&self, findings: &mut Vec<String>) -> Result<BaseTotals, Error> {
         let mut totals = BaseTotals::default();
         let Some(base) = self.base() else { return Ok(totals) };
-        let mut segments = 0;
-        self.visit_segments(b"", None, |segment| {
-            segments += 1;
-            if segment.swept < base.floor || segment.swept > base.limit() {
-                findings
-                    .push(format!("a segment is swept to {:?}, but the state is {base:?}", segment.swept));
+        let mut partitions = 0;
+        self.visit_partitions(b"", None, |partition| {
+            partitions += 1;
+            if partition.swept < base.floor || partition.swept > base.limit() {
+                findings.push(format!(
+                    "a partition is swept to {:?}, but the state is {base:?}",
+                    partition.swept
+                ));
             }
-            self.audit_segment(&segment, &mut totals, findings)
+            self.audit_partition(&partition, &mut totals, findings)
         })?;
 
         let count = |bucket| self.bucket(bucket).root.count;
-        let found = [segments, totals.values, totals.kept_records, totals.data_bytes, totals.saved_bytes];
+        let found = [partitions, totals.values, totals.kept_records, totals.data_bytes, totals.saved_bytes];
         let stored = [
-            count(schema::SEGMENTS).max(1),
+            count(schema::PARTITIONS).max(1),
             count(schema::RUNS),
             count(schema::KEPT_RECORDS),
             base.data_bytes,
@@ -50,22 +52,22 @@ impl<'v> Contents<'v> {
         ];
         if found != stored {
             findings.push(format!(
-                "segments, values of runs, kept records, bytes and saved bytes are {found:?}, not {stored:?}"
+                "partitions, values of runs, kept records, bytes and saved bytes are {found:?}, not {stored:?}"
             ));
         }
         Ok(totals)
     }
 
-    fn audit_segment(
+    fn audit_partition(
         &self,
-        segment: &Segment<'v>,
+        partition: &Partition<'v>,
         totals: &mut BaseTotals,
         findings: &mut Vec<String>,
     ) -> Result<(), Error> {
         // The newest entry of each key in the runs so far.
         let mut newest = std::collections::BTreeMap::new();
-        for info in segment.runs() {
-            for entry in self.audit_run(segment, &info, totals, findings)? {
+        for info in partition.runs() {
+            for entry in self.audit_run(partition, &info, totals, findings)? {
                 let has_older =
                     newest.insert(entry.key, entry).is_some_and(|older: Entry<'_>| !older.is_tombstone());
                 if entry.older() != Older::Unknown && has_older != (entry.older() == Older::Live) {
@@ -100,7 +102,7 @@ impl<'v> Contents<'v> {
     /// Returns the run's entries.
     fn audit_run(
         &self,
-        segment: &Segment<'v>,
+        partition: &Partition<'v>,
         info: &RunInfo,
         totals: &mut BaseTotals,
         findings: &mut Vec<String>,
@@ -119,7 +121,7 @@ impl<'v> Contents<'v> {
             while let Some((entry, len)) = run.entry(&bucket, place, rest)? {
                 let revision = entry.head()?.revision();
                 is_right &= entries.last().is_none_or(|before| before.key < entry.key)
-                    && segment.contains(entry.key)
+                    && partition.contains(entry.key)
                     && run.row_of(entry.key) == row
                     && run.is_intact_row_of(row, entry.key)
                     && run.may_have(KeyHash::of(entry.key))
@@ -143,7 +145,7 @@ impl<'v> Contents<'v> {
         }
 
         if found != *info {
-            findings.push(format!("a segment stores {info:?}, but the run is {found:?}"));
+            findings.push(format!("a partition stores {info:?}, but the run is {found:?}"));
         }
         let kept =
             entries.iter().filter_map(|entry| Some((KeyHash::of(entry.key).0 as u32, entry.kept_bytes()?)));
@@ -164,6 +166,6 @@ impl<'v> Contents<'v> {
         let is_in_base = self.base_entry(key, Numbers::Unused)?.is_some_and(|entry| !entry.is_tombstone());
         let is_unknown = stored.link.is_blind && !stored.link.is_in_base;
         Ok((is_unknown || is_in_base == stored.link.is_in_base)
-            && stored.revision() >= self.segment_of(key)?.swept)
+            && stored.revision() >= self.partition_of(key)?.swept)
     }
 }

@@ -1,9 +1,9 @@
 //! The number of keys in a range of a store with a base.
 //!
 //! The weights of the runs and of the heads add up to it, unless a blind put has replaced a key without knowing that. The
-//! sum is then an upper bound, and the keys of such a segment are counted one by one.
+//! sum is then an upper bound, and the keys of such a partition are counted one by one.
 
-use super::segment::{Segment, bounds};
+use super::partition::{Partition, bounds};
 use crate::btree::{Direction, Weight};
 use crate::error::Error;
 use crate::limits::MAX_KEY_BYTES;
@@ -28,8 +28,8 @@ impl<'k> Span<'k> {
         Span { start: &range.start, end: range.end_key() }
     }
 
-    fn within(self, segment: &Segment<'k>) -> Span<'k> {
-        Span { start: self.start.max(segment.start), end: self.end.into_iter().chain(segment.end).min() }
+    fn within(self, partition: &Partition<'k>) -> Span<'k> {
+        Span { start: self.start.max(partition.start), end: self.end.into_iter().chain(partition.end).min() }
     }
 
     /// The keys that a walk in this direction passes before it reaches `bound`, and the others.
@@ -57,28 +57,28 @@ impl<'v> Contents<'v> {
         let last_blind_put = self.base().map_or(0, |base| base.last_blind_put);
         let span = Span::of(range);
         let mut count = BaseCount { weight: 0, inexact: Vec::new() };
-        self.visit_segments(span.start, span.end, |segment| {
-            count.weight += self.weight_in(&segment, span)?;
+        self.visit_partitions(span.start, span.end, |partition| {
+            count.weight += self.weight_in(&partition, span)?;
             let may_have_blind_heads =
-                last_blind_put >= segment.swept.main.max(1) && segment.runs().len() > 0;
-            if may_have_blind_heads || segment.runs().any(|run| run.unknown > 0) {
-                count.inexact.push(span.within(&segment).to_range());
+                last_blind_put >= partition.swept.main.max(1) && partition.runs().len() > 0;
+            if may_have_blind_heads || partition.runs().any(|run| run.unknown > 0) {
+                count.inexact.push(span.within(&partition).to_range());
             }
             Ok(())
         })?;
         Ok(count)
     }
 
-    /// The sum of the weights of a segment's entries in `span`.
-    fn weight_in(&self, segment: &Segment<'_>, span: Span<'_>) -> Result<i64, Error> {
-        let start = Some(span.start).filter(|start| *start > segment.start);
-        let end = span.end.filter(|end| segment.end.is_none_or(|own| *end < own));
+    /// The sum of the weights of a partition's entries in `span`.
+    fn weight_in(&self, partition: &Partition<'_>, span: Span<'_>) -> Result<i64, Error> {
+        let start = Some(span.start).filter(|start| *start > partition.start);
+        let end = span.end.filter(|end| partition.end.is_none_or(|own| *end < own));
         if start.is_none() && end.is_none() {
-            return Ok(segment.runs().map(|run| i64::from(run.weight)).sum());
+            return Ok(partition.runs().map(|run| i64::from(run.weight)).sum());
         }
         let bucket = self.bucket(schema::RUNS);
         let mut weight = 0;
-        for info in segment.runs() {
+        for info in partition.runs() {
             let mut run = self.run(info.id)?;
             let mut rank = |key| run.seek(&bucket, key).map(|found| found.rank);
             weight +=
@@ -110,7 +110,7 @@ impl<'v> Contents<'v> {
     }
 
     /// Narrows a range by keys that are all deleted at the current revision, from the deleted `key` on in this
-    /// direction. It goes at most to the end of the key's segment. `None` if it finds none.
+    /// direction. It goes at most to the end of the key's partition. `None` if it finds none.
     ///
     /// Without this, each read of a queue's first key would visit all that were deleted since the last rotation.
     pub(in crate::mvcc) fn skip_deleted(
@@ -122,16 +122,16 @@ impl<'v> Contents<'v> {
         if is_long(key) || range.is_long() {
             return Ok(None);
         }
-        let segment = self.segment_of(key)?;
-        if is_long(segment.start) || segment.end.is_some_and(is_long) {
+        let partition = self.partition_of(key)?;
+        if is_long(partition.start) || partition.end.is_some_and(is_long) {
             return Ok(None);
         }
         let whole = Span::of(range);
-        let own = whole.within(&segment);
+        let own = whole.within(&partition);
         let is_empty = |span: Span<'_>| {
             let (from, to) = bounds(span.start, span.end);
             let (live, shadowing) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
-            Ok::<_, Error>(self.weight_in(&segment, span)? + live.cast_signed() <= shadowing.cast_signed())
+            Ok::<_, Error>(self.weight_in(&partition, span)? + live.cast_signed() <= shadowing.cast_signed())
         };
         let (_, ahead) = own.split(key, direction);
         let edge = if direction == Direction::Forward { own.end } else { Some(own.start) };

@@ -6,28 +6,28 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::entry::Entry;
+use super::partition::{Partition, RunInfo};
 use super::run::{Place, Run};
-use super::segment::{RunInfo, Segment};
 use crate::btree::{BucketView, Direction};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::{Contents, KeyRange};
 use crate::schema;
 
-/// A cursor that leaves its first page reads this many of the segment's keys ahead, and then twice as far each time. A
+/// A cursor that leaves its first page reads this many of the partition's keys ahead, and then twice as far each time. A
 /// request to the device costs as much as several further pages.
 const READ_AHEAD_KEYS: u64 = 16;
 /// A read-ahead of this length counts as a scan, whose pages are evicted early.
 const SCAN_PAGES: usize = 64;
 
-/// The merged entries of the runs, one segment after another. They include tombstones.
+/// The merged entries of the runs, one partition after another. They include tombstones.
 pub(in crate::mvcc) struct BaseCursor<'v> {
     /// It is not [`End::Single`].
     range: KeyRange,
     direction: Direction,
     /// `None` before the first step.
-    segment: Option<Segment<'v>>,
-    /// The runs of the segment that have entries left, newest first.
+    partition: Option<Partition<'v>>,
+    /// The runs of the partition that have entries left, newest first.
     runs: Vec<RunCursor<'v>>,
     next: Option<Entry<'v>>,
     is_finished: bool,
@@ -36,7 +36,7 @@ pub(in crate::mvcc) struct BaseCursor<'v> {
 impl<'v> BaseCursor<'v> {
     pub(in crate::mvcc) fn new(range: KeyRange, direction: Direction) -> BaseCursor<'v> {
         let is_finished = range.is_empty();
-        BaseCursor { range, direction, segment: None, runs: Vec::new(), next: None, is_finished }
+        BaseCursor { range, direction, partition: None, runs: Vec::new(), next: None, is_finished }
     }
 
     /// The range, whose keys are not those of the tree.
@@ -67,7 +67,7 @@ impl<'v> BaseCursor<'v> {
                     };
                     self.next = (!self.is_finished).then_some(entry);
                 }
-                None => self.enter_next_segment(contents)?,
+                None => self.enter_next_partition(contents)?,
             }
         }
         if self.is_finished {
@@ -103,37 +103,38 @@ impl<'v> BaseCursor<'v> {
         Ok(joined)
     }
 
-    fn enter_next_segment(&mut self, contents: &Contents<'v>) -> Result<(), Error> {
+    fn enter_next_partition(&mut self, contents: &Contents<'v>) -> Result<(), Error> {
         let (start, end) = (&self.range.start[..], self.range.end_key());
-        let segment = match (self.direction, self.segment) {
-            (Direction::Forward, None) => Some(contents.segment_of(start)?),
+        let partition = match (self.direction, self.partition) {
+            (Direction::Forward, None) => Some(contents.partition_of(start)?),
             (Direction::Forward, Some(last)) => match last.end {
-                Some(next) if end.is_none_or(|end| next < end) => Some(contents.segment_of(next)?),
+                Some(next) if end.is_none_or(|end| next < end) => Some(contents.partition_of(next)?),
                 _ => None,
             },
-            (Direction::Back, None) => contents.segment_before(end)?,
+            (Direction::Back, None) => contents.partition_before(end)?,
             (Direction::Back, Some(last)) if last.start > start => {
-                contents.segment_before(Some(last.start))?
+                contents.partition_before(Some(last.start))?
             }
             (Direction::Back, Some(_)) => None,
         };
-        let Some(segment) = segment else {
+        let Some(partition) = partition else {
             self.is_finished = true;
             return Ok(());
         };
 
         let bound = if self.direction == Direction::Forward { Some(start) } else { end };
-        let keys = segment.runs().map(|run| run.entries).max().unwrap_or(0);
+        let keys = partition.runs().map(|run| run.entries).max().unwrap_or(0);
         let seek = |contents: Contents<'v>, run| RunCursor::at(&contents, run, keys, bound, self.direction);
-        if segment.has_deltas() {
-            contents.note_delta_pages(bound.unwrap_or_default(), segment.runs().len() - 1);
+        if partition.has_deltas() {
+            contents.note_delta_pages(bound.unwrap_or_default(), partition.runs().len() - 1);
             if contents.is_cold() {
                 // The first reads of all runs are in flight together.
-                contents.fetch_each(segment.runs().collect(), |contents, run| seek(contents, *run).map(drop));
+                contents
+                    .fetch_each(partition.runs().collect(), |contents, run| seek(contents, *run).map(drop));
             }
         }
-        self.runs = segment.runs().rev().map(|run| seek(*contents, run)).collect::<Result<_, _>>()?;
-        self.segment = Some(segment);
+        self.runs = partition.runs().rev().map(|run| seek(*contents, run)).collect::<Result<_, _>>()?;
+        self.partition = Some(partition);
         Ok(())
     }
 }
@@ -154,7 +155,7 @@ struct RunCursor<'v> {
 }
 
 impl<'v> RunCursor<'v> {
-    /// Forward at the first entry from `bound` on, or back at the last one below it. The segment has about `keys` keys.
+    /// Forward at the first entry from `bound` on, or back at the last one below it. The partition has about `keys` keys.
     fn at(
         contents: &Contents<'v>,
         info: RunInfo,

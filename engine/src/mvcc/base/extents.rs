@@ -91,7 +91,7 @@ impl Contents<'_> {
 }
 
 impl Store {
-    /// Deletes up to `max_extents` extents that every segment has passed. Returns whether more can be deleted now.
+    /// Deletes up to `max_extents` extents that every partition has passed. Returns whether more can be deleted now.
     pub(crate) fn remove_swept_extents(&mut self, max_extents: usize) -> Result<bool, Error> {
         let Some(base) = self.state.base.filter(|base| !base.is_swept()) else { return Ok(false) };
         let swept = self.oldest_swept()?;

@@ -3,9 +3,9 @@
 use base::mutants::fault;
 
 use super::SweepPurpose;
+use super::partition::RunInfo;
 use super::room::copied_key_bytes;
 use super::run::{index_key, part_key};
-use super::segment::RunInfo;
 use super::step::{ChangedKeys, Output, Plan, Swept};
 use crate::btree::{Cursor, Weight};
 use crate::error::Error;
@@ -21,13 +21,13 @@ pub(in crate::mvcc) enum Recoded {
     Installed,
     /// It has found nothing to change.
     Unchanged,
-    /// Its segment has changed meanwhile.
+    /// Its partition has changed meanwhile.
     Stale,
     LacksRoom,
 }
 
 impl Store {
-    /// Stores the result of a step, unless its segments have changed since it began, or a full disk has no room for it.
+    /// Stores the result of a step, unless its partitions have changed since it began, or a full disk has no room for it.
     /// Returns the bytes of the records that it has moved. Publish afterwards.
     pub fn end_sweep(&mut self, swept: Swept) -> Result<u64, Error> {
         self.assert_no_partial_write();
@@ -70,15 +70,15 @@ impl Store {
     }
 
     fn is_current(&self, plan: &Plan) -> Result<bool, Error> {
-        for bytes in &plan.segments {
-            if self.contents().segment_of(Plan::decode(bytes).start)?.bytes != &bytes[..] {
+        for bytes in &plan.partitions {
+            if self.contents().partition_of(Plan::decode(bytes).start)?.bytes != &bytes[..] {
                 return Ok(false);
             }
         }
         Ok(plan.round == self.sweep.round)
     }
 
-    /// The segments of `plan` are those of the working state.
+    /// The partitions of `plan` are those of the working state.
     pub(super) fn install_step(&mut self, plan: &Plan, output: Output) -> Result<u64, Error> {
         self.tree.check_usable()?;
         let moved_bytes = output.moved_bytes;
@@ -90,22 +90,22 @@ impl Store {
 
     fn change_layers(&mut self, plan: &Plan, mut output: Output) -> Result<(), Error> {
         let (start, end) = plan.span();
-        if plan.segments.iter().any(|bytes| Plan::decode(bytes).swept < plan.swept) {
+        if plan.partitions.iter().any(|bytes| Plan::decode(bytes).swept < plan.swept) {
             self.remove_swept_heads(start, output.cut.as_deref().or(end), plan.swept, &output.changed_keys)?;
         }
         for run in &output.replaced_runs {
             self.remove_run(run)?;
         }
-        for (index, bytes) in plan.segments.iter().enumerate() {
+        for (index, bytes) in plan.partitions.iter().enumerate() {
             let old = Plan::decode(bytes);
-            self.sweep.forget_segment(&old);
-            // The first new segment replaces the first old one.
+            self.sweep.forget_partition(&old);
+            // The first new partition replaces the first old one.
             if index > 0 {
-                self.delete_segment(old.start)?;
+                self.delete_partition(old.start)?;
             }
         }
 
-        for (mut segment, run) in output.segments {
+        for (mut partition, run) in output.partitions {
             if let Some(run) = run {
                 let base = self.base_mut();
                 let id = base.next_run;
@@ -116,9 +116,9 @@ impl Store {
                 for (page, part) in run.parts {
                     self.tree.put_new(schema::RUNS, &part_key(id, page).to_be_bytes(), part)?;
                 }
-                segment.runs.push(RunInfo { id, ..run.info });
+                partition.runs.push(RunInfo { id, ..run.info });
             }
-            self.put_segment(&segment)?;
+            self.put_partition(&partition)?;
         }
 
         self.update_references(&output.dictionaries)?;

@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 
 use super::cursor::BaseCursor;
 use super::entry::Entry;
+use super::partition::{NewPartition, Partition, RunInfo, malformed_partition};
 use super::run::{PAGE_NUMBER_BITS, Run, decode_part, index_key, malformed_run};
-use super::segment::{NewSegment, RunInfo, Segment, malformed_segment};
 use crate::btree::Direction;
 use crate::error::Error;
 use crate::mvcc::inconsistencies::{display_key, inconsistent};
@@ -61,22 +61,23 @@ impl<'v> Contents<'v> {
     }
 }
 
-/// Validates a value of the bucket `segments`.
-pub(in crate::mvcc) fn check_segment(key: &[u8], value: &[u8]) -> Result<(), Error> {
-    decode_segment(key, value).map(drop)
+/// Validates a value of the bucket `partitions`.
+pub(in crate::mvcc) fn check_partition(key: &[u8], value: &[u8]) -> Result<(), Error> {
+    decode_partition(key, value).map(drop)
 }
 
-/// A value of the bucket `segments` for another file, whose generations are unrelated.
-pub(in crate::mvcc) fn segment_for_copy(key: &[u8], value: &[u8]) -> Result<Vec<u8>, Error> {
-    let segment = decode_segment(key, value)?;
-    let Segment { swept, arrived, start, end, .. } = segment;
-    let runs = segment.runs().map(|run| RunInfo { generation: 0, ..run }).collect();
-    Ok(NewSegment { swept, arrived, start: start.to_vec(), end: end.map(<[u8]>::to_vec), runs }.encode())
+/// A value of the bucket `partitions` for another file, whose generations are unrelated.
+pub(in crate::mvcc) fn partition_for_copy(key: &[u8], value: &[u8]) -> Result<Vec<u8>, Error> {
+    let partition = decode_partition(key, value)?;
+    let Partition { swept, arrived, start, end, .. } = partition;
+    let runs = partition.runs().map(|run| RunInfo { generation: 0, ..run }).collect();
+    Ok(NewPartition { swept, arrived, start: start.to_vec(), end: end.map(<[u8]>::to_vec), runs }.encode())
 }
 
-fn decode_segment<'v>(key: &[u8], value: &'v [u8]) -> Result<Segment<'v>, Error> {
-    let is_valid = |segment: &Segment<'_>| segment.has_tree_key(key) && segment.contains(segment.start);
-    Segment::decode(value).filter(is_valid).ok_or_else(|| malformed_segment(key))
+fn decode_partition<'v>(key: &[u8], value: &'v [u8]) -> Result<Partition<'v>, Error> {
+    let is_valid =
+        |partition: &Partition<'_>| partition.has_tree_key(key) && partition.contains(partition.start);
+    Partition::decode(value).filter(is_valid).ok_or_else(|| malformed_partition(key))
 }
 
 /// Validates a value of the bucket `runs`.

@@ -13,9 +13,9 @@ use crate::mvcc::write::next_head;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
 
-/// Puts that take less than this fraction of a segment go to the young layer.
+/// Puts that take less than this fraction of a partition go to the young layer.
 const MIN_LOAD_DIVISOR: usize = 4;
-/// The pages that are lent for the puts of one segment have this many times its size.
+/// The pages that are lent for the puts of one partition have this many times its size.
 const LENT_FACTOR: u64 = 4;
 
 /// Ascending puts that neither layer has yet.
@@ -75,7 +75,9 @@ impl Store {
 
         if waiting.last_key().is_some_and(|last| key <= last) {
             self.end_load()?;
-        } else if waiting.bytes.len() >= shape.segment_bytes || waiting.ends.len() >= shape.segment_entries {
+        } else if waiting.bytes.len() >= shape.partition_bytes
+            || waiting.ends.len() >= shape.partition_entries
+        {
             self.store_waiting_puts(Some(key))?;
         }
         self.sweep.waiting_puts.push(key, value);
@@ -92,16 +94,16 @@ impl Store {
     fn store_waiting_puts(&mut self, next_key: Option<&[u8]>) -> Result<(), Error> {
         let mut puts = std::mem::take(&mut self.sweep.waiting_puts);
         let shape = self.sweep.shape;
-        if next_key.is_none() && puts.bytes.len() < shape.segment_bytes / MIN_LOAD_DIVISOR {
+        if next_key.is_none() && puts.bytes.len() < shape.partition_bytes / MIN_LOAD_DIVISOR {
             self.write_young(|write| {
                 puts.iter().try_for_each(|(key, value)| write.put(key, value, 0).map(drop))
             })?;
         } else {
-            self.tree.lend_pages(LENT_FACTOR * shape.segment_bytes as u64)?;
+            self.tree.lend_pages(LENT_FACTOR * shape.partition_bytes as u64)?;
             let mut buffers = self.sweep.spare_buffers.take();
             let mut first = 0;
             while first < puts.ends.len() {
-                first = self.load_segment(&puts, first, next_key, &mut buffers)?;
+                first = self.load_partition(&puts, first, next_key, &mut buffers)?;
             }
             self.sweep.spare_buffers.keep(buffers);
         }
@@ -110,8 +112,8 @@ impl Store {
         Ok(())
     }
 
-    /// Stores the puts from `first` on that belong to one segment. Returns the index of the next one.
-    fn load_segment(
+    /// Stores the puts from `first` on that belong to one partition. Returns the index of the next one.
+    fn load_partition(
         &mut self,
         puts: &WaitingPuts,
         first: usize,
@@ -120,9 +122,9 @@ impl Store {
     ) -> Result<usize, Error> {
         let revision = self.state.revision + 1;
         let (first_key, _) = puts.get(first).expect("a put is left");
-        let encoded = self.contents().segment_of(first_key)?.bytes.to_vec();
-        let segment = Plan::decode(&encoded);
-        let is_empty = segment.runs().len() == 0;
+        let encoded = self.contents().partition_of(first_key)?.bytes.to_vec();
+        let partition = Plan::decode(&encoded);
+        let is_empty = partition.runs().len() == 0;
 
         buffers.young.clear();
         let mut with_heads = Vec::new();
@@ -130,7 +132,7 @@ impl Store {
         let mut index = first;
         let mut heads = Cursor::new(self.contents().bucket(schema::KEYS));
         let mut has_head = heads.seek(first_key)?;
-        while let Some((key, value)) = puts.get(index).filter(|(key, _)| segment.contains(key)) {
+        while let Some((key, value)) = puts.get(index).filter(|(key, _)| partition.contains(key)) {
             index += 1;
             if has_head && heads.key() < key {
                 has_head = heads.seek(key)?;
@@ -155,9 +157,9 @@ impl Store {
         }
         drop(heads);
 
-        // The next puts then find an empty segment again.
-        let cut = next_key.filter(|next| is_empty && segment.contains(next)).map(<[u8]>::to_vec);
-        let swept = segment.swept;
+        // The next puts then find an empty partition again.
+        let cut = next_key.filter(|next| is_empty && partition.contains(next)).map(<[u8]>::to_vec);
+        let swept = partition.swept;
         let mut plan = self.new_plan(vec![encoded.clone()], swept, SweepPurpose::Rotation);
         let output = plan.merge_young(&self.contents(), buffers, cut)?;
         self.install_step(&plan, output)?;

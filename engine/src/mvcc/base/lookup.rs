@@ -46,10 +46,10 @@ impl<'v> Contents<'v> {
         if self.base().is_none_or(|base| base.data_bytes == 0) {
             return Ok(None);
         }
-        let segment = self.segment_of(key)?;
-        let hash = if segment.has_deltas() { KeyHash::of(key) } else { KeyHash(0) };
+        let partition = self.partition_of(key)?;
+        let hash = if partition.has_deltas() { KeyHash::of(key) } else { KeyHash(0) };
         let mut found: Option<Entry<'v>> = None;
-        for info in segment.runs().rev() {
+        for info in partition.runs().rev() {
             let Some(entry) = self.entry_in_run(info.id, key, hash)? else { continue };
             let entry = found.map_or(Ok(entry), |newer| newer.over(&entry))?;
             found = Some(entry);
@@ -57,11 +57,11 @@ impl<'v> Contents<'v> {
                 break;
             }
         }
-        if segment.has_deltas() && self.is_trusting() && hash.0.is_multiple_of(SAMPLED_READS) {
+        if partition.has_deltas() && self.is_trusting() && hash.0.is_multiple_of(SAMPLED_READS) {
             // Beyond the memory, a fold would take the device from the gets and save them no read. They only say that
             // the store is not idle.
             let filter_bytes = if self.exceeds_memory() { 1 } else { CACHED_READ_BYTES };
-            self.note_scattered_read((segment.runs().len() as u64 - 1) * filter_bytes * SAMPLED_READS);
+            self.note_scattered_read((partition.runs().len() as u64 - 1) * filter_bytes * SAMPLED_READS);
         }
         Ok(found)
     }
@@ -167,7 +167,7 @@ impl Store {
     pub(in crate::mvcc) fn allows_blind_put(&self, key: &[u8]) -> Result<bool, Error> {
         let leased_keys =
             [schema::LEASE_KEYS, schema::LONG_LEASE_KEYS].map(|index| self.tree.bucket(index).root.count);
-        Ok(leased_keys == [0, 0] || self.contents().segment_of(key)?.runs().all(|run| run.leased == 0))
+        Ok(leased_keys == [0, 0] || self.contents().partition_of(key)?.runs().all(|run| run.leased == 0))
     }
 }
 

@@ -10,13 +10,13 @@
 //!                  | delta run  |                       | delta run |
 //!   base           | delta run  | delta run             | delta run |
 //!                  | base run   | base run              | base run  | base run
-//!   segments       ""           "f"                     "m"         "t"
+//!   partitions       ""           "f"                     "m"         "t"
 //! ```
 //!
-//! The keys are divided into *segments* of a few MiB. A segment has a *base run* and a few *delta runs*, each of which
-//! is a sorted list of *entries*. A *step* of the sweep visits one segment. It writes the segment's young keys as a new
+//! The keys are divided into *partitions* of a few MiB. A partition has a *base run* and a few *delta runs*, each of which
+//! is a sorted list of *entries*. A *step* of the sweep visits one partition. It writes the partition's young keys as a new
 //! delta, and removes their heads. Once the deltas have brought half the size of the base run, a step *folds* all runs
-//! into one instead. In a *rotation* each segment has one step. An extent that every segment has passed is deleted.
+//! into one instead. In a *rotation* each partition has one step. An extent that every partition has passed is deleted.
 //!
 //! # Reads
 //!
@@ -29,17 +29,17 @@
 //!
 //! A put needs the key's create revision and version, which may cost a read of the device. A *blind* put omits that
 //! lookup, and numbers the key as if it were new. Whatever meets the key's older entry corrects the numbers
-//! ([`entry::Entry::over`]), so every reader gets the exact ones. A count must then read the segment.
+//! ([`entry::Entry::over`]), so every reader gets the exact ones. A count must then read the partition.
 //!
 //! # Crash safety
 //!
-//! The base is in the same tree as the young layer. A step's runs, its segments and the removal of its heads are one
-//! change of the working state, so a checkpoint has all of them or none. Each segment stores how far it is swept, and a
+//! The base is in the same tree as the young layer. A step's runs, its partitions and the removal of its heads are one
+//! change of the working state, so a checkpoint has all of them or none. Each partition stores how far it is swept, and a
 //! restart continues with the oldest. `btree::space::lent_pages` explains how the runs reach the file before that.
 //!
 //! | file | job |
 //! |---|---|
-//! | `entry`, `run`, `segment` | the formats, and reading them |
+//! | `entry`, `run`, `partition` | the formats, and reading them |
 //! | `lookup`, `cursor`, `count` | gets, ranges and counts; the lookups of a write, on another thread |
 //! | `young`, `step` | a step, on any thread |
 //! | `sweep`, `install`, `extents` | the writer's part: choosing a step, storing its result, deleting extents |
@@ -59,11 +59,11 @@ mod install;
 pub(super) mod layers;
 mod load;
 mod lookup;
+mod partition;
 mod range_sizes;
 mod rewrite;
 mod room;
 mod run;
-mod segment;
 mod step;
 mod sweep;
 #[cfg(test)]

@@ -8,8 +8,8 @@ use std::ops::{ControlFlow, Range};
 
 use super::Numbers;
 use super::entry::{Entry, Older};
+use super::partition::Partition;
 use super::run::{KeyHash, Run};
-use super::segment::Segment;
 use crate::btree::{BucketView, Page};
 use crate::error::Error;
 use crate::mvcc::inconsistencies::malformed_head;
@@ -67,8 +67,8 @@ impl KeySizes {
     }
 }
 
-/// A run of a segment, by its index.
-type Layer<'v> = (Segment<'v>, usize);
+/// A run of a partition, by its index.
+type Layer<'v> = (Partition<'v>, usize);
 
 impl<'v> Contents<'v> {
     /// The sum of [`Contents::key_sizes`] over a range, in a time that hardly depends on its size.
@@ -202,10 +202,10 @@ impl<'v> Contents<'v> {
         sum.keys += self.count_base(range)?.weight;
         let bucket = self.bucket(schema::RUNS);
         let mut deltas = Vec::new();
-        self.visit_segments(&range.start, range.end_key(), |segment| {
-            let start = Some(&range.start[..]).filter(|start| *start > segment.start);
-            let end = range.end_key().filter(|end| segment.contains(end));
-            for (index, info) in segment.runs().enumerate() {
+        self.visit_partitions(&range.start, range.end_key(), |partition| {
+            let start = Some(&range.start[..]).filter(|start| *start > partition.start);
+            let end = range.end_key().filter(|end| partition.contains(end));
+            for (index, info) in partition.runs().enumerate() {
                 let bytes_below = |key| self.run(info.id)?.live_bytes_below(&bucket, key);
                 let bytes = end.map_or(Ok(info.live_bytes), bytes_below)?;
                 let live_bytes = bytes.saturating_sub(start.map_or(Ok(0), bytes_below)?).cast_signed();
@@ -213,7 +213,7 @@ impl<'v> Contents<'v> {
                 let has_only_new_keys =
                     info.unknown == 0 && i64::from(info.weight) == i64::from(info.entries);
                 if index > 0 && !has_only_new_keys {
-                    deltas.push(((segment, index), 1));
+                    deltas.push(((partition, index), 1));
                 }
             }
             Ok(())
@@ -228,8 +228,8 @@ impl<'v> Contents<'v> {
         budget: Budget,
         sum: &mut KeySizes,
     ) -> Result<(), Error> {
-        let run_of = |contents: &Contents<'v>, (segment, index): &Layer<'v>| {
-            contents.run(segment.runs().nth(*index).expect("the segment has this run").id)
+        let run_of = |contents: &Contents<'v>, (partition, index): &Layer<'v>| {
+            contents.run(partition.runs().nth(*index).expect("the partition has this run").id)
         };
         let mut rows = Vec::new();
         self.read_sample(
@@ -265,8 +265,8 @@ impl<'v> Contents<'v> {
     }
 
     /// The size of a key in the runs below a delta, or 0.
-    fn live_bytes_under(&self, (segment, index): Layer<'v>, key: &[u8]) -> Result<u64, Error> {
-        for info in segment.runs().take(index).rev() {
+    fn live_bytes_under(&self, (partition, index): Layer<'v>, key: &[u8]) -> Result<u64, Error> {
+        for info in partition.runs().take(index).rev() {
             if let Some(entry) = self.entry_in_run(info.id, key, KeyHash::of(key))? {
                 return entry.live_bytes();
             }

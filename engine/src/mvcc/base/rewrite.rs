@@ -1,16 +1,16 @@
-//! Passes over all segments in key order, which move no records: to erase, and to change the compression of values.
+//! Passes over all partitions in key order, which move no records: to erase, and to change the compression of values.
 //!
-//! A step of such a pass gives some entries a replacement in the place of young entries, and folds the segment.
+//! A step of such a pass gives some entries a replacement in the place of young entries, and folds the partition.
 //!
 //! | where bytes of a deleted key or value remain | how the erasure removes them |
 //! |---|---|
 //! | an entry under a delta, the record that it keeps, and its fence | the fold |
 //! | an entry that a record *at* the compact revision hides, which the sweep does not move yet | it loses its value |
-//! | the key of a segment | it becomes the start of the segment's first key |
+//! | the key of a partition | it becomes the start of the partition's first key |
 
 use super::cursor::BaseCursor;
 use super::entry::Entry;
-use super::segment::{NewSegment, Segment};
+use super::partition::{NewPartition, Partition};
 use super::step::{Output, Plan, StepBuffers};
 use super::young::Young;
 use super::{Numbers, SweepPurpose, SweepStep, Swept};
@@ -71,7 +71,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Recodes the entries from the key `from` on, up to about a segment of new bytes. Also returns the key at which
+    /// Recodes the entries from the key `from` on, up to about a partition of new bytes. Also returns the key at which
     /// the pass continues.
     fn recode(
         &mut self,
@@ -87,7 +87,7 @@ impl Plan {
         let mut event = Vec::new();
         while let Some(entry) = entries.peek(contents)? {
             entries.advance();
-            if young.entries.len() >= 3 * self.shape.segment_bytes {
+            if young.entries.len() >= 3 * self.shape.partition_bytes {
                 next = Some(entry.key.to_vec());
                 break;
             }
@@ -115,17 +115,17 @@ impl SweepStep {
         let mut buffers = spare_buffers.take();
         let (output, next) = plan.recode(&view.contents().verifying(), &mut buffers, from, recode)?;
         spare_buffers.keep(buffers);
-        pace(Plan::decode(&plan.segments[0]).stored_bytes());
+        pace(Plan::decode(&plan.partitions[0]).stored_bytes());
         Ok((Swept { plan, result: Ok(output) }, next))
     }
 }
 
 impl Store {
-    /// The step for the segment of `key`, and that segment's own key. All changes must be published.
+    /// The step for the partition of `key`, and that partition's own key. All changes must be published.
     pub(in crate::mvcc) fn begin_recoding(&mut self, key: &[u8]) -> Result<(SweepStep, Vec<u8>), Error> {
-        let segment = self.contents().segment_of(key)?;
-        let (start, bytes, swept) = (segment.start.to_vec(), segment.bytes.to_vec(), segment.swept);
-        // An older step could bring values in their old form to a segment that the pass has left.
+        let partition = self.contents().partition_of(key)?;
+        let (start, bytes, swept) = (partition.start.to_vec(), partition.bytes.to_vec(), partition.swept);
+        // An older step could bring values in their old form to a partition that the pass has left.
         if key.is_empty() || self.sweep.running.contains(&start) {
             self.sweep.discard_running_steps();
         }
@@ -143,7 +143,7 @@ impl Store {
         self.sweep.erased_to.is_some()
     }
 
-    /// Ends that pass, and returns whether it had reached the last segment.
+    /// Ends that pass, and returns whether it had reached the last partition.
     pub(crate) fn end_erasing_base(&mut self) -> bool {
         self.sweep.erased_to.take().is_none()
     }
@@ -152,39 +152,39 @@ impl Store {
     pub(super) fn continue_erasing_base(&mut self, plan: &Plan) -> Result<(), Error> {
         let (start, end) = plan.span();
         // The pass may have begun again meanwhile.
-        let segment = Plan::decode(&plan.segments[0]);
-        if self.sweep.erased_to.as_ref().is_some_and(|key| segment.contains(key)) {
+        let partition = Plan::decode(&plan.partitions[0]);
+        if self.sweep.erased_to.as_ref().is_some_and(|key| partition.contains(key)) {
             self.sweep.erased_to = end.map(<[u8]>::to_vec);
         }
-        self.rename_segment(start)
+        self.rename_partition(start)
     }
 
-    /// Raises the key of a segment to the start of its first key, or removes a segment without keys. So no key moves.
-    fn rename_segment(&mut self, start: &[u8]) -> Result<(), Error> {
+    /// Raises the key of a partition to the start of its first key, or removes a partition without keys. So no key moves.
+    fn rename_partition(&mut self, start: &[u8]) -> Result<(), Error> {
         let contents = self.contents();
-        let Some(before) = contents.segment_before(Some(start))? else { return Ok(()) };
-        let segment = contents.segment_of(start)?;
-        let new_start = match contents.first_stored_key(start)?.filter(|first| segment.contains(first)) {
+        let Some(before) = contents.partition_before(Some(start))? else { return Ok(()) };
+        let partition = contents.partition_of(start)?;
+        let new_start = match contents.first_stored_key(start)?.filter(|first| partition.contains(first)) {
             Some(first) if first.starts_with(start) => return Ok(()),
             Some(first) => Some(first[..=common_bytes(start, &first)].to_vec()),
             None => None,
         };
-        let end = new_start.clone().or_else(|| segment.end.map(<[u8]>::to_vec));
-        let longer = NewSegment { end, ..NewSegment::of(&before) };
-        let renamed = new_start.map(|start| NewSegment { start, ..NewSegment::of(&segment) });
+        let end = new_start.clone().or_else(|| partition.end.map(<[u8]>::to_vec));
+        let longer = NewPartition { end, ..NewPartition::of(&before) };
+        let renamed = new_start.map(|start| NewPartition { start, ..NewPartition::of(&partition) });
 
-        for old in [before.bytes.to_vec(), segment.bytes.to_vec()] {
-            self.sweep.forget_segment(&Plan::decode(&old));
+        for old in [before.bytes.to_vec(), partition.bytes.to_vec()] {
+            self.sweep.forget_partition(&Plan::decode(&old));
         }
-        self.delete_segment(start)?;
-        std::iter::once(longer).chain(renamed).try_for_each(|segment| self.put_segment(&segment))
+        self.delete_partition(start)?;
+        std::iter::once(longer).chain(renamed).try_for_each(|partition| self.put_partition(&partition))
     }
 }
 
-impl NewSegment {
-    fn of(segment: &Segment<'_>) -> NewSegment {
-        let Segment { swept, arrived, start, end, .. } = *segment;
-        let runs = segment.runs().collect();
-        NewSegment { swept, arrived, start: start.to_vec(), end: end.map(<[u8]>::to_vec), runs }
+impl NewPartition {
+    fn of(partition: &Partition<'_>) -> NewPartition {
+        let Partition { swept, arrived, start, end, .. } = *partition;
+        let runs = partition.runs().collect();
+        NewPartition { swept, arrived, start: start.to_vec(), end: end.map(<[u8]>::to_vec), runs }
     }
 }

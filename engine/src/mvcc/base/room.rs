@@ -1,6 +1,6 @@
 //! The sweep on a full disk. A step needs free pages before it frees any, and the next checkpoint must still fit.
 //!
-//! - A segment is a small part of the data, and the reserve has a part for the fold of the largest one.
+//! - A partition is a small part of the data, and the reserve has a part for the fold of the largest one.
 //! - The reserve also has the long keys that the sweep will store a second time. Nothing else makes the data grow.
 //! - A window is a part of the free pages, because its records exist twice until the rotation ends. So only a step that
 //!   was planned for a full disk may use the reserve.
@@ -13,7 +13,7 @@
 
 use std::sync::OnceLock;
 
-use super::segment::Segment;
+use super::partition::Partition;
 use super::step::{Output, Plan};
 use super::{BaseShape, KEPT_RECORD_BYTES, Numbers, SweepPurpose};
 use crate::btree::{Cursor, Direction, DiskState, EXTENT_PAGES, NewValue, Room, Skip, pages_of};
@@ -26,12 +26,12 @@ use crate::mvcc::layout::state::FIRST_REVISION;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
 
-/// The usual segment has at most this fraction of the data. With its deltas it can become three times as large.
-const SEGMENT_DIVISOR: u64 = 64;
+/// The usual partition has at most this fraction of the data. With its deltas it can become three times as large.
+const PARTITION_DIVISOR: u64 = 64;
 /// On a full disk it also has at most this fraction of the free pages.
-const FREE_SEGMENT_DIVISOR: u64 = 16;
-const MIN_SEGMENT_BYTES: u64 = 64 << 10;
-/// What an entry counts at least toward the size of a smaller segment.
+const FREE_PARTITION_DIVISOR: u64 = 16;
+const MIN_PARTITION_BYTES: u64 = 64 << 10;
+/// What an entry counts at least toward the size of a smaller partition.
 const ENTRY_BYTES: usize = 128;
 /// A window takes this fraction of the free pages.
 const WINDOW_DIVISOR: u64 = 4;
@@ -79,7 +79,7 @@ pub(in crate::mvcc) fn copied_key_bytes(key: &[u8], is_deleted: bool, lease: i64
     if is_kept { key.len().saturating_sub(MAX_SHORT_KEY_BYTES) as u64 } else { 0 }
 }
 
-impl Segment<'_> {
+impl Partition<'_> {
     /// The entries that a fold may remove, and all entries.
     fn count_dead(&self) -> (u64, u64) {
         let entries: u64 = self.runs().map(|run| u64::from(run.entries)).sum();
@@ -90,15 +90,15 @@ impl Segment<'_> {
 
 /// Planning a step.
 impl Store {
-    /// The shape, with smaller segments in a small store.
+    /// The shape, with smaller partitions in a small store.
     pub(super) fn fitted_shape(&self) -> BaseShape {
         let shape = self.sweep.shape;
         let data_bytes = self.tree.in_use_bytes() + self.tree.dirty_bytes() as u64;
-        let by_room = self.later_free_bytes() / FREE_SEGMENT_DIVISOR;
-        match usize::try_from((data_bytes / SEGMENT_DIVISOR).min(by_room).max(MIN_SEGMENT_BYTES)) {
-            Ok(segment_bytes) if segment_bytes < shape.segment_bytes => {
-                let segment_entries = shape.segment_entries.min(segment_bytes / ENTRY_BYTES);
-                BaseShape { segment_bytes, segment_entries, ..shape }
+        let by_room = self.later_free_bytes() / FREE_PARTITION_DIVISOR;
+        match usize::try_from((data_bytes / PARTITION_DIVISOR).min(by_room).max(MIN_PARTITION_BYTES)) {
+            Ok(partition_bytes) if partition_bytes < shape.partition_bytes => {
+                let partition_entries = shape.partition_entries.min(partition_bytes / ENTRY_BYTES);
+                BaseShape { partition_bytes, partition_entries, ..shape }
             }
             _ => shape,
         }
@@ -130,13 +130,13 @@ impl Store {
         plan.is_fitted = true;
         let attempts = self.refusal(plan.purpose).map_or(0, |refusal| refusal.attempts.min(SMALLER_FORMS));
         let shape = &mut plan.shape;
-        shape.segment_bytes = (shape.segment_bytes >> (2 * attempts)).max(PAGE_BYTES);
-        shape.segment_entries = (shape.segment_entries >> (2 * attempts)).max(MIN_STEP_ENTRIES);
+        shape.partition_bytes = (shape.partition_bytes >> (2 * attempts)).max(PAGE_BYTES);
+        shape.partition_entries = (shape.partition_entries >> (2 * attempts)).max(MIN_STEP_ENTRIES);
 
-        let bytes: u64 = plan.segments.iter().map(|bytes| Plan::decode(bytes).stored_bytes()).sum();
-        let pages = (bytes + plan.shape.segment_bytes as u64).div_ceil(PAGE_BYTES as u64);
+        let bytes: u64 = plan.partitions.iter().map(|bytes| Plan::decode(bytes).stored_bytes()).sum();
+        let pages = (bytes + plan.shape.partition_bytes as u64).div_ceil(PAGE_BYTES as u64);
         let room = self.tree.deletion_room_pages();
-        // A delta would make the segment's fold larger still, so it is only for one that no checkpoint makes room for.
+        // A delta would make the partition's fold larger still, so it is only for one that no checkpoint makes room for.
         plan.defers_fold = attempts > 0 || pages > self.later_free_bytes() / PAGE_BYTES as u64;
         let longest = (EXTENT_PAGES >> (2 * attempts)).max(1);
         let mut lengths = (0..=longest.ilog2()).map(|halvings| longest >> halvings);
@@ -148,20 +148,20 @@ impl Store {
         !self.tree.disk_state().can_grow() || self.sweep.reclaims_all
     }
 
-    /// Whether folds should free space now, and if so the segment where one frees most.
-    pub(super) fn segment_to_reclaim<'s>(
+    /// Whether folds should free space now, and if so the partition where one frees most.
+    pub(super) fn partition_to_reclaim<'s>(
         &self,
         with_deltas: impl Iterator<Item = &'s Vec<u8>>,
     ) -> Result<Option<&'s Vec<u8>>, Error> {
         if !self.wants_space() {
             return Ok(None);
         }
-        // Otherwise each window would be followed by the folds of all segments.
+        // Otherwise each window would be followed by the folds of all partitions.
         let takes_any = (self.tree.disk_state() == DiskState::Full || self.sweep.reclaims_all)
             && self.is_rotation_at_end();
         let mut best: Option<(&Vec<u8>, u64, u64)> = None;
         for start in with_deltas {
-            let (dead, entries) = self.contents().segment_of(start)?.count_dead();
+            let (dead, entries) = self.contents().partition_of(start)?.count_dead();
             let is_worthwhile = dead > 0 && (takes_any || dead >= entries / DEAD_DIVISOR);
             if is_worthwhile && best.is_none_or(|(_, best_dead, of)| dead * of > best_dead * entries) {
                 best = Some((start, dead, entries));
@@ -293,7 +293,7 @@ impl Store {
         Ok(())
     }
 
-    /// Lets maintenance fold each segment that has replaced or deleted entries, once the sweep is finished. Until then
+    /// Lets maintenance fold each partition that has replaced or deleted entries, once the sweep is finished. Until then
     /// these count in [`Store::data_bytes`].
     pub fn reclaim_base(&mut self) {
         self.sweep.reclaims_all = self.has_base();
@@ -388,7 +388,7 @@ impl Store {
 
     fn room_for_step(&mut self, plan: &Plan, output: &Output) -> Result<Room, Error> {
         let mut lengths = Vec::new();
-        for run in output.segments.iter().filter_map(|(_, run)| run.as_ref()) {
+        for run in output.partitions.iter().filter_map(|(_, run)| run.as_ref()) {
             lengths.push(run.index.len());
             lengths.extend(run.parts.iter().filter_map(|(_, part)| match part {
                 NewValue::InMemory(bytes) => Some(bytes.len()),
@@ -404,8 +404,8 @@ impl Store {
         let other_pages =
             OTHER_PAGES.min(MIN_OTHER_PAGES + self.tree.in_use_bytes() / PAGE_BYTES as u64 / OTHER_PAGES);
         let other_pages = if changes_runs { other_pages } else { other_pages - RUN_BUCKET_PAGES };
-        // The heads of a step take less than a segment.
-        let at_most = value_pages + other_pages + (plan.shape.segment_bytes / PAGE_BYTES) as u64;
+        // The heads of a step take less than a partition.
+        let at_most = value_pages + other_pages + (plan.shape.partition_bytes / PAGE_BYTES) as u64;
         if self.tree.ample_pages() >= at_most {
             return Ok(Room::Found);
         }

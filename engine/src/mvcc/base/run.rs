@@ -29,7 +29,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::entry::Entry;
-use super::segment::RunInfo;
+use super::partition::RunInfo;
 use crate::btree::{BucketView, PageChecksum, Trust, VALUE_OFFSET, Value};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;

@@ -1,4 +1,4 @@
-//! One step of the sweep: it joins a segment's young entries with some of its runs, and writes the new runs. It changes
+//! One step of the sweep: it joins a partition's young entries with some of its runs, and writes the new runs. It changes
 //! nothing that a reader or a checkpoint sees, so it runs on any thread.
 //!
 //! Deltas keep the cost low. If a rotation wrote all data again, and the data were 50 times the writes of a rotation, each
@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex};
 use base::threads::{Stage, lock};
 
 use super::entry::{Entry, Older};
+use super::partition::{NewPartition, Partition, RunInfo};
 use super::run::{KeyHash, NewIndex, decode_part};
-use super::segment::{NewSegment, RunInfo, Segment};
 use super::sweep::{BaseShape, SweepPurpose};
 use super::young::Young;
 use crate::btree::{IoBuffer, NewValue, VALUE_OFFSET, ValueWriter, page_checksums, pages_of};
@@ -22,7 +22,7 @@ use crate::mvcc::layout::long_keys::common_bytes;
 use crate::mvcc::{Contents, Revision, View};
 use crate::schema;
 
-/// A segment is folded when its deltas have brought this fraction of its base run.
+/// A partition is folded when its deltas have brought this fraction of its base run.
 const FOLD_DIVISOR: u64 = 2;
 
 /// Memory that serves one step after another.
@@ -49,8 +49,8 @@ impl SpareBuffers {
 
 /// What a step has to do.
 pub(super) struct Plan {
-    /// The encoded segments. Several neighbors are joined.
-    pub(super) segments: Vec<Vec<u8>>,
+    /// The encoded partitions. Several neighbors are joined.
+    pub(super) partitions: Vec<Vec<u8>>,
     /// The step moves the records below this revision.
     pub(super) swept: Revision,
     pub(super) purpose: SweepPurpose,
@@ -86,7 +86,7 @@ pub(super) struct Output {
     /// The step has covered the young layer only up to before this key.
     pub(super) cut: Option<Vec<u8>>,
     /// They replace those of the plan. Each has at most one new run, which is its newest.
-    pub(super) segments: Vec<(NewSegment, Option<NewRun>)>,
+    pub(super) partitions: Vec<(NewPartition, Option<NewRun>)>,
     pub(super) replaced_runs: Vec<RunInfo>,
     /// The keys that the base has gained or lost.
     pub(super) changed_keys: ChangedKeys,
@@ -138,18 +138,21 @@ impl SweepStep {
 
 impl Plan {
     /// The writer has decoded these bytes before.
-    pub(super) fn decode(bytes: &[u8]) -> Segment<'_> {
-        Segment::decode(bytes).expect("the segment of a plan is valid")
+    pub(super) fn decode(bytes: &[u8]) -> Partition<'_> {
+        Partition::decode(bytes).expect("the partition of a plan is valid")
     }
 
-    /// The lowest key of the segments, and the end of the last one.
+    /// The lowest key of the partitions, and the end of the last one.
     pub(super) fn span(&self) -> (&[u8], Option<&[u8]>) {
-        (Plan::decode(&self.segments[0]).start, Plan::decode(&self.segments[self.segments.len() - 1]).end)
+        (
+            Plan::decode(&self.partitions[0]).start,
+            Plan::decode(&self.partitions[self.partitions.len() - 1]).end,
+        )
     }
 
-    /// How far all segments were swept before.
+    /// How far all partitions were swept before.
     fn swept_before(&self) -> Revision {
-        self.segments.iter().map(|bytes| Plan::decode(bytes).swept).min().expect("a plan has a segment")
+        self.partitions.iter().map(|bytes| Plan::decode(bytes).swept).min().expect("a plan has a partition")
     }
 
     pub(super) fn sweep(
@@ -172,7 +175,7 @@ impl Plan {
         self.merge_young(contents, buffers, cut)
     }
 
-    /// Joins `buffers.young` with the runs. With a `cut`, the segment is split before that key.
+    /// Joins `buffers.young` with the runs. With a `cut`, the partition is split before that key.
     pub(super) fn merge_young(
         &mut self,
         contents: &Contents<'_>,
@@ -188,10 +191,10 @@ impl Plan {
         let (start, end) = self.span();
         let (start, end) = (start.to_vec(), end.map(<[u8]>::to_vec));
         let unswept = self.swept_before();
-        let Plan { segments, swept, purpose, must_fold, defers_fold, shape, writer, .. } = self;
+        let Plan { partitions, swept, purpose, must_fold, defers_fold, shape, writer, .. } = self;
         let has_dictionaries = contents.has_compressed_values() || *purpose == SweepPurpose::Recode;
-        let segments: Vec<_> = segments.iter().map(|bytes| Plan::decode(bytes)).collect();
-        let mut whole = NewSegment { swept: *swept, start, end, ..NewSegment::default() };
+        let partitions: Vec<_> = partitions.iter().map(|bytes| Plan::decode(bytes)).collect();
+        let mut whole = NewPartition { swept: *swept, start, end, ..NewPartition::default() };
         let mut step = Step {
             contents,
             shape,
@@ -202,17 +205,17 @@ impl Plan {
             output,
         };
 
-        if let [segment] = segments[..]
+        if let [partition] = partitions[..]
             && step.output.cut.is_none()
         {
-            whole.runs = segment.runs().collect();
-            whole.arrived = segment.arrived
-                + arriving_bytes(&segment, &young)
-                + contents.freed_kept_bytes(&segment, &young)?;
+            whole.runs = partition.runs().collect();
+            whole.arrived = partition.arrived
+                + arriving_bytes(&partition, &young)
+                + contents.freed_kept_bytes(&partition, &young)?;
             let fold_at = whole.runs.first().map_or(0, |base| u64::from(base.stored_bytes) / FOLD_DIVISOR);
-            let is_fold_wanted = *must_fold && segment.has_deltas();
+            let is_fold_wanted = *must_fold && partition.has_deltas();
             if young.is_empty() && !is_fold_wanted {
-                step.output.segments.push((whole, None));
+                step.output.partitions.push((whole, None));
                 return Ok(step.output);
             }
             let is_fold_due = whole.arrived >= fold_at && (!*defers_fold || fold_at == 0);
@@ -221,14 +224,14 @@ impl Plan {
                 return Ok(step.output);
             }
         }
-        step.fold(whole, &segments, unswept, young, &mut buffers.old_runs)?;
+        step.fold(whole, &partitions, unswept, young, &mut buffers.old_runs)?;
         Ok(step.output)
     }
 }
 
 /// What young entries count toward a fold: the space that they take, or that a fold would free.
-fn arriving_bytes(segment: &Segment<'_>, young: &[Entry<'_>]) -> u64 {
-    let base = segment.runs().next().unwrap_or_default();
+fn arriving_bytes(partition: &Partition<'_>, young: &[Entry<'_>]) -> u64 {
+    let base = partition.runs().next().unwrap_or_default();
     let average_bytes = u64::from(base.stored_bytes) / u64::from(base.entries.max(1));
     let bytes_of = |entry: &Entry<'_>| {
         if entry.is_tombstone() { 2 * average_bytes } else { (entry.bytes() as u64).max(average_bytes) }
@@ -238,9 +241,9 @@ fn arriving_bytes(segment: &Segment<'_>, young: &[Entry<'_>]) -> u64 {
 
 impl Contents<'_> {
     /// The values in extents that `young` replaces or deletes. It reads only indexes, and may count too much.
-    fn freed_kept_bytes(&self, segment: &Segment<'_>, young: &[Entry<'_>]) -> Result<u64, Error> {
+    fn freed_kept_bytes(&self, partition: &Partition<'_>, young: &[Entry<'_>]) -> Result<u64, Error> {
         let mut kept = HashMap::new();
-        for info in segment.runs().filter(|info| info.kept > 0 && !young.is_empty()) {
+        for info in partition.runs().filter(|info| info.kept > 0 && !young.is_empty()) {
             for (hash, bytes) in self.run(info.id)?.kept_values() {
                 let largest = kept.entry(hash).or_insert(bytes);
                 *largest = bytes.max(*largest);
@@ -270,17 +273,17 @@ struct Step<'s, 'v> {
 }
 
 impl Step<'_, '_> {
-    /// If the segment has the most deltas, the new one absorbs the newest, which have been merged equally often.
+    /// If the partition has the most deltas, the new one absorbs the newest, which have been merged equally often.
     fn add_delta<'a>(
         &mut self,
-        mut segment: NewSegment,
+        mut partition: NewPartition,
         young: Vec<Entry<'a>>,
         buffer: &'a mut IoBuffer,
     ) -> Result<(), Error> {
-        let deltas = &segment.runs[1..];
+        let deltas = &partition.runs[1..];
         let merges = deltas.last().filter(|_| deltas.len() >= self.shape.max_deltas).map(|run| run.merges);
         let absorbed = deltas.iter().rev().take_while(|run| Some(run.merges) == merges).count();
-        let absorbed = segment.runs.split_off(segment.runs.len() - absorbed);
+        let absorbed = partition.runs.split_off(partition.runs.len() - absorbed);
 
         let mut entries = self.merge_with(young, &absorbed, buffer)?;
         entries.retain(|entry| !entry.is_tombstone() || entry.older() != Older::Absent);
@@ -288,35 +291,35 @@ impl Step<'_, '_> {
         if let (Some(run), Some(merges)) = (&mut run, merges) {
             run.info.merges = merges.saturating_add(1);
         }
-        self.output.segments.push((segment, run));
+        self.output.partitions.push((partition, run));
         Ok(())
     }
 
-    /// Replaces the segments with some that have only a base run. Beyond the cut they stay `unswept`.
+    /// Replaces the partitions with some that have only a base run. Beyond the cut they stay `unswept`.
     fn fold<'a>(
         &mut self,
-        whole: NewSegment,
-        segments: &[Segment<'_>],
+        whole: NewPartition,
+        partitions: &[Partition<'_>],
         unswept: Revision,
         young: Vec<Entry<'a>>,
         buffer: &'a mut IoBuffer,
     ) -> Result<(), Error> {
-        // Runs of different segments share no key, so their order does not matter.
-        let runs: Vec<_> = segments.iter().flat_map(Segment::runs).collect();
+        // Runs of different partitions share no key, so their order does not matter.
+        let runs: Vec<_> = partitions.iter().flat_map(Partition::runs).collect();
         let entries: Vec<_> =
             self.merge_with(young, &runs, buffer)?.into_iter().filter_map(Entry::at_bottom).collect();
 
-        let NewSegment { swept, start, end, .. } = whole;
+        let NewPartition { swept, start, end, .. } = whole;
         let Some(cut) = self.output.cut.clone() else {
-            return self.write_segments(&entries, swept, start, end);
+            return self.write_partitions(&entries, swept, start, end);
         };
         let (before, after) = entries.split_at(entries.partition_point(|entry| entry.key < &cut[..]));
-        self.write_segments(before, swept, start, Some(cut.clone()))?;
-        self.write_segments(after, unswept, cut, end)
+        self.write_partitions(before, swept, start, Some(cut.clone()))?;
+        self.write_partitions(after, unswept, cut, end)
     }
 
-    /// Writes the base runs of at least one segment, each with one to two times the usual size.
-    fn write_segments(
+    /// Writes the base runs of at least one partition, each with one to two times the usual size.
+    fn write_partitions(
         &mut self,
         mut entries: &[Entry<'_>],
         swept: Revision,
@@ -324,9 +327,9 @@ impl Step<'_, '_> {
         end: Option<Vec<u8>>,
     ) -> Result<(), Error> {
         let size_of =
-            |entry: &Entry<'_>| entry.bytes().max(self.shape.segment_bytes / self.shape.segment_entries);
+            |entry: &Entry<'_>| entry.bytes().max(self.shape.partition_bytes / self.shape.partition_entries);
         let total: usize = entries.iter().map(size_of).sum();
-        let share = total / (total / self.shape.segment_bytes).max(1);
+        let share = total / (total / self.shape.partition_bytes).max(1);
 
         let mut lengths = Vec::new();
         let (mut size, mut first) = (0, 0);
@@ -343,17 +346,17 @@ impl Step<'_, '_> {
             let piece = entries.split_off(..len).expect("the lengths add up");
             let next_start = entries.first().map(|next| separator(piece[len - 1].key, next.key).to_vec());
             let run = self.write(piece, false)?;
-            // Segments that fill at the same rate must not all be folded in the same rotation, also after readers or an
+            // Partitions that fill at the same rate must not all be folded in the same rotation, also after readers or an
             // erasure have folded them together.
             let fold_at = run.as_ref().map_or(0, |run| u64::from(run.info.stored_bytes) / FOLD_DIVISOR);
             let needs_phase = self.is_forced
-                || !self.output.segments.is_empty()
+                || !self.output.partitions.is_empty()
                 || next_start.is_some()
                 || self.output.replaced_runs.is_empty();
             let arrived = if needs_phase { KeyHash::of(&start).0 % fold_at.max(1) } else { 0 };
             let end = next_start.clone().or_else(|| end.clone());
             let start = std::mem::replace(&mut start, next_start.unwrap_or_default());
-            self.output.segments.push((NewSegment { swept, arrived, start, end, runs: Vec::new() }, run));
+            self.output.partitions.push((NewPartition { swept, arrived, start, end, runs: Vec::new() }, run));
         }
         Ok(())
     }

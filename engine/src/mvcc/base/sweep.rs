@@ -1,4 +1,4 @@
-//! The writer's knowledge of the sweep: which segment is next, how far a step goes, and how much history is unswept.
+//! The writer's knowledge of the sweep: which partition is next, how far a step goes, and how much history is unswept.
 //!
 //! A step reads its records at random, so they must be cached. If the unswept history is larger than that allows, a
 //! rotation takes only a *window* of its oldest records. So a store of any size is swept, also one of an older release.
@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use rustix::io::Errno;
 
 use super::load::WaitingPuts;
+use super::partition::Partition;
 use super::room::Shortage;
-use super::segment::Segment;
 use super::step::{Plan, SpareBuffers, SweepStep};
 use super::{BaseHeads, BaseState};
 use crate::btree::Weight;
@@ -25,8 +25,8 @@ use crate::schema;
 const WINDOW_DIVISOR: u64 = 3;
 /// The runs bypass the page cache once the store has more than this fraction of the memory.
 const CACHED_DIVISOR: u64 = 2;
-/// The sizes of the history are known in steps of this fraction of a segment.
-const MARKS_PER_SEGMENT: usize = 4;
+/// The sizes of the history are known in steps of this fraction of a partition.
+const MARKS_PER_PARTITION: usize = 4;
 /// Deltas are large if they have this fraction of their base run.
 const LARGE_DELTAS_DIVISOR: u64 = 16;
 /// The most extents that one call measures, or deletes.
@@ -38,11 +38,11 @@ pub(super) const SEARCHED_RECORDS: usize = 256;
 /// The sizes in the base. Only tests change them.
 #[derive(Clone, Copy, Debug)]
 pub struct BaseShape {
-    /// A segment is split at twice this size.
-    pub segment_bytes: usize,
+    /// A partition is split at twice this size.
+    pub partition_bytes: usize,
     /// The same in entries. It also bounds the heads that the writer removes at once.
-    pub segment_entries: usize,
-    /// The most deltas of a segment.
+    pub partition_entries: usize,
+    /// The most deltas of a partition.
     pub max_deltas: usize,
     /// A smaller base run gets no deltas.
     pub min_delta_base_bytes: u64,
@@ -51,10 +51,10 @@ pub struct BaseShape {
 }
 
 impl BaseShape {
-    /// A few dozen keys fill several segments, with deltas and windows.
+    /// A few dozen keys fill several partitions, with deltas and windows.
     pub const TINY: BaseShape = BaseShape {
-        segment_bytes: 6 << 10,
-        segment_entries: 24,
+        partition_bytes: 6 << 10,
+        partition_entries: 24,
         max_deltas: 2,
         min_delta_base_bytes: 0,
         window_bytes: 8 << 10,
@@ -64,8 +64,8 @@ impl BaseShape {
 impl Default for BaseShape {
     fn default() -> BaseShape {
         BaseShape {
-            segment_bytes: 4 << 20,
-            segment_entries: 32 << 10,
+            partition_bytes: 4 << 20,
+            partition_entries: 32 << 10,
             max_deltas: 6,
             min_delta_base_bytes: 64 << 10,
             window_bytes: u64::MAX,
@@ -76,11 +76,11 @@ impl Default for BaseShape {
 /// Why a step is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SweepPurpose {
-    /// To move records from the segment that has waited longest.
+    /// To move records from the partition that has waited longest.
     Rotation,
-    /// To fold a segment with deltas, for its readers.
+    /// To fold a partition with deltas, for its readers.
     Fold,
-    /// To fold the segment with the most dead entries, for their space.
+    /// To fold the partition with the most dead entries, for their space.
     Reclaim,
     /// For the passes of `rewrite.rs`.
     Erase,
@@ -99,8 +99,8 @@ pub(crate) struct Sweep {
     allows_blind_puts: bool,
     pub(in crate::mvcc) puts_blindly: bool,
     /// Read from the tree at its first use.
-    segments: Option<SegmentLists>,
-    /// The keys of the segments whose steps are running.
+    partitions: Option<PartitionLists>,
+    /// The keys of the partitions whose steps are running.
     pub(super) running: BTreeSet<Vec<u8>>,
     /// The result of a step from an earlier round is discarded.
     pub(super) round: u64,
@@ -115,11 +115,11 @@ pub(crate) struct Sweep {
     pub(crate) is_erasure_paused: bool,
     /// The size of the steps and jobs that have begun, until the erasure's rate limit takes it.
     pub(crate) erasure_bytes: u64,
-    /// The last segment that was chosen for [`SweepPurpose::Fold`].
+    /// The last partition that was chosen for [`SweepPurpose::Fold`].
     folded: Vec<u8>,
     /// Set while the background steps follow writes, and nothing waits for their end.
     pub(crate) pace: Option<SweepPace>,
-    /// From the oldest segment on, up to the limit of the sweep.
+    /// From the oldest partition on, up to the limit of the sweep.
     marks: VecDeque<Mark>,
     pub(super) spare_buffers: SpareBuffers,
     pub(super) loads_after_bytes: Option<u64>,
@@ -136,9 +136,9 @@ pub(crate) struct SweepPace {
     pub(crate) window_bytes: u64,
 }
 
-/// The segments by their keys.
+/// The partitions by their keys.
 #[derive(Default)]
-struct SegmentLists {
+struct PartitionLists {
     by_age: BTreeSet<(Revision, Vec<u8>)>,
     with_deltas: BTreeSet<Vec<u8>>,
     with_large_deltas: BTreeSet<Vec<u8>>,
@@ -153,31 +153,31 @@ struct Mark {
 }
 
 impl Sweep {
-    pub(super) fn note_segment(&mut self, segment: &Segment<'_>) {
-        let Some(lists) = &mut self.segments else { return };
-        lists.by_age.insert((segment.swept, segment.start.to_vec()));
-        lists.by_size.insert((segment.stored_bytes(), segment.start.to_vec()));
-        if segment.has_deltas() {
-            lists.with_deltas.insert(segment.start.to_vec());
+    pub(super) fn note_partition(&mut self, partition: &Partition<'_>) {
+        let Some(lists) = &mut self.partitions else { return };
+        lists.by_age.insert((partition.swept, partition.start.to_vec()));
+        lists.by_size.insert((partition.stored_bytes(), partition.start.to_vec()));
+        if partition.has_deltas() {
+            lists.with_deltas.insert(partition.start.to_vec());
         }
-        let base_bytes = segment.runs().next().map_or(0, |base| u64::from(base.stored_bytes));
-        if segment.stored_bytes() > base_bytes + base_bytes / LARGE_DELTAS_DIVISOR {
-            lists.with_large_deltas.insert(segment.start.to_vec());
+        let base_bytes = partition.runs().next().map_or(0, |base| u64::from(base.stored_bytes));
+        if partition.stored_bytes() > base_bytes + base_bytes / LARGE_DELTAS_DIVISOR {
+            lists.with_large_deltas.insert(partition.start.to_vec());
         }
     }
 
-    pub(super) fn forget_segment(&mut self, segment: &Segment<'_>) {
-        let Some(lists) = &mut self.segments else { return };
-        lists.by_age.remove(&(segment.swept, segment.start.to_vec()));
-        lists.with_deltas.remove(segment.start);
-        lists.with_large_deltas.remove(segment.start);
-        lists.by_size.remove(&(segment.stored_bytes(), segment.start.to_vec()));
+    pub(super) fn forget_partition(&mut self, partition: &Partition<'_>) {
+        let Some(lists) = &mut self.partitions else { return };
+        lists.by_age.remove(&(partition.swept, partition.start.to_vec()));
+        lists.with_deltas.remove(partition.start);
+        lists.with_large_deltas.remove(partition.start);
+        lists.by_size.remove(&(partition.stored_bytes(), partition.start.to_vec()));
     }
 
     /// Call it when the tree has returned to an earlier state.
     pub(in crate::mvcc) fn roll_back(&mut self) {
         self.waiting_puts.clear();
-        self.segments = None;
+        self.partitions = None;
         self.longest_keys = None;
     }
 
@@ -187,7 +187,7 @@ impl Sweep {
     }
 
     pub(super) fn end_step(&mut self, plan: &Plan) {
-        for bytes in &plan.segments {
+        for bytes in &plan.partitions {
             self.running.remove(Plan::decode(bytes).start);
         }
     }
@@ -197,14 +197,14 @@ impl Sweep {
         self.marks.back().map_or(0, |mark| mark.bytes)
     }
 
-    /// The part of [`Sweep::compacted_bytes`] that every segment has passed.
+    /// The part of [`Sweep::compacted_bytes`] that every partition has passed.
     pub(crate) fn swept_bytes(&self) -> u64 {
         self.marks.front().map_or(0, |mark| mark.bytes)
     }
 
     /// As of the last step of maintenance.
     pub(crate) fn has_large_deltas(&self) -> bool {
-        self.segments.as_ref().is_some_and(|lists| !lists.with_large_deltas.is_empty())
+        self.partitions.as_ref().is_some_and(|lists| !lists.with_large_deltas.is_empty())
     }
 
     pub(crate) fn release_memory(&mut self) {
@@ -282,42 +282,42 @@ impl Store {
         self.state.base.as_mut().expect("the store has a base")
     }
 
-    fn segment_lists(&mut self) -> Result<&SegmentLists, Error> {
-        if self.sweep.segments.is_none() {
-            let mut sweep = Sweep { segments: Some(SegmentLists::default()), ..Sweep::default() };
-            self.contents().visit_segments(b"", None, |segment| {
-                sweep.note_segment(&segment);
+    fn partition_lists(&mut self) -> Result<&PartitionLists, Error> {
+        if self.sweep.partitions.is_none() {
+            let mut sweep = Sweep { partitions: Some(PartitionLists::default()), ..Sweep::default() };
+            self.contents().visit_partitions(b"", None, |partition| {
+                sweep.note_partition(&partition);
                 Ok(())
             })?;
-            self.sweep.segments = sweep.segments;
+            self.sweep.partitions = sweep.partitions;
         }
-        Ok(self.sweep.segments.get_or_insert_default())
+        Ok(self.sweep.partitions.get_or_insert_default())
     }
 
-    /// Lets the reserve hold the fold of the largest segment.
+    /// Lets the reserve hold the fold of the largest partition.
     pub(crate) fn reserve_for_fold(&mut self) -> Result<(), Error> {
-        let bytes = self.segment_lists()?.by_size.last().map_or(0, |(bytes, _)| *bytes);
+        let bytes = self.partition_lists()?.by_size.last().map_or(0, |(bytes, _)| *bytes);
         let copied_key_bytes = self.base_mut().copied_key_bytes.min(self.state.history_bytes);
         let reserve = self.tree.reserve_mut();
-        (reserve.segment_bytes, reserve.copied_key_bytes) = (Some(bytes), copied_key_bytes);
+        (reserve.partition_bytes, reserve.copied_key_bytes) = (Some(bytes), copied_key_bytes);
         Ok(())
     }
 
-    /// The revision that every segment has reached.
+    /// The revision that every partition has reached.
     pub(super) fn oldest_swept(&mut self) -> Result<Revision, Error> {
-        Ok(self.segment_lists()?.by_age.first().expect("there is a segment").0)
+        Ok(self.partition_lists()?.by_age.first().expect("there is a partition").0)
     }
 
-    pub(crate) fn count_segments(&self) -> u64 {
-        self.tree.bucket(schema::SEGMENTS).root.count.max(self.has_base().into())
+    pub(crate) fn count_partitions(&self) -> u64 {
+        self.tree.bucket(schema::PARTITIONS).root.count.max(self.has_base().into())
     }
 
-    /// About the steps of a rotation. New keys split their segments.
+    /// About the steps of a rotation. New keys split their partitions.
     pub(crate) fn count_steps(&self) -> u64 {
         // Blind puts count as new keys.
         let new_bytes =
             if self.sweep.puts_blindly { 0 } else { self.estimate_new_key_bytes().min(self.unswept_bytes()) };
-        self.count_segments() + new_bytes / self.fitted_shape().segment_bytes as u64
+        self.count_partitions() + new_bytes / self.fitted_shape().partition_bytes as u64
     }
 
     /// About the size of the keys that only the young layer has, with their values.
@@ -340,7 +340,7 @@ impl Store {
         if bytes.load(Ordering::Relaxed) == 0 { 0 } else { bytes.swap(0, Ordering::Relaxed) }
     }
 
-    /// How far the sweep is behind: the stored bytes of the compacted history that some segment has not passed yet. It
+    /// How far the sweep is behind: the stored bytes of the compacted history that some partition has not passed yet. It
     /// is as of the last step of maintenance. Cheap.
     pub fn unswept_bytes(&self) -> u64 {
         if self.compaction_pending() { self.sweep.compacted_bytes() - self.sweep.swept_bytes() } else { 0 }
@@ -359,7 +359,7 @@ impl Store {
         if marks.is_empty() {
             marks.push_back(Mark { revision: swept, bytes: 0 });
         }
-        let step_bytes = (self.fitted_shape().segment_bytes / MARKS_PER_SEGMENT) as u64;
+        let step_bytes = (self.fitted_shape().partition_bytes / MARKS_PER_PARTITION) as u64;
         let measured = self.contents().add_marks(&mut marks, base.limit(), step_bytes);
         self.sweep.marks = marks;
         measured
@@ -384,7 +384,7 @@ impl Store {
         }
     }
 
-    /// The next step. One on this thread may take a segment whose step is running, which is then in vain.
+    /// The next step. One on this thread may take a partition whose step is running, which is then in vain.
     fn plan_step(&mut self, purpose: SweepPurpose, skips_running: bool) -> Result<Option<Plan>, Error> {
         let Some(base) = self.state.base else { return Ok(None) };
         self.measure_unswept()?;
@@ -405,14 +405,14 @@ impl Store {
             }
         }
 
-        let Sweep { segments, running, folded, erased_to, .. } = &self.sweep;
-        let lists = segments.as_ref().expect("the lists were just read");
-        let recoded = self.segment_in_compression();
+        let Sweep { partitions, running, folded, erased_to, .. } = &self.sweep;
+        let lists = partitions.as_ref().expect("the lists were just read");
+        let recoded = self.partition_in_compression();
         let is_free = |start: &[u8]| !skips_running || !(running.contains(start) || recoded == Some(start));
         let contents = self.contents();
         let start = match purpose {
             SweepPurpose::Rotation => {
-                // While the oldest segments are busy, one that has just had its step would only get a tiny delta.
+                // While the oldest partitions are busy, one that has just had its step would only get a tiny delta.
                 let middle = oldest.main.midpoint(window_end.main);
                 let behind =
                     lists.by_age.iter().take_while(|(swept, _)| *swept < window_end && swept.main <= middle);
@@ -429,38 +429,41 @@ impl Store {
             }
             SweepPurpose::Reclaim if hidden_key.is_some() => hidden_key.as_ref(),
             SweepPurpose::Reclaim => {
-                self.segment_to_reclaim(lists.with_deltas.iter().filter(|start| is_free(start)))?
+                self.partition_to_reclaim(lists.with_deltas.iter().filter(|start| is_free(start)))?
             }
             SweepPurpose::Erase => erased_to.as_ref(),
             SweepPurpose::Recode => None,
         };
-        let first = start.map(|key| contents.segment_of(key)).transpose()?;
+        let first = start.map(|key| contents.partition_of(key)).transpose()?;
         let Some(first) = first.filter(|first| is_free(first.start)) else { return Ok(None) };
 
-        let mut segments = vec![first];
+        let mut partitions = vec![first];
         let may_join = matches!(purpose, SweepPurpose::Rotation | SweepPurpose::Fold)
             && self.tree.disk_state().can_grow();
         if let Some(next) = first.end.filter(|next| may_join && is_free(next)) {
-            let next = contents.segment_of(next)?;
+            let next = contents.partition_of(next)?;
             if contents.should_join(&first, &next, &self.fitted_shape())? {
-                segments.push(next);
+                partitions.push(next);
             }
         }
-        let swept = segments.iter().map(|segment| segment.swept).fold(window_end, Revision::max);
-        let plan =
-            self.new_plan(segments.iter().map(|segment| segment.bytes.to_vec()).collect(), swept, purpose);
+        let swept = partitions.iter().map(|partition| partition.swept).fold(window_end, Revision::max);
+        let plan = self.new_plan(
+            partitions.iter().map(|partition| partition.bytes.to_vec()).collect(),
+            swept,
+            purpose,
+        );
         if purpose == SweepPurpose::Fold {
             self.sweep.folded = plan.span().0.to_vec();
         }
         Ok(Some(plan))
     }
 
-    pub(super) fn new_plan(&self, segments: Vec<Vec<u8>>, swept: Revision, purpose: SweepPurpose) -> Plan {
+    pub(super) fn new_plan(&self, partitions: Vec<Vec<u8>>, swept: Revision, purpose: SweepPurpose) -> Plan {
         let writer = self.tree.value_writer(self.base_exceeds_memory());
         let (round, shape, must_fold) =
             (self.sweep.round, self.fitted_shape(), purpose != SweepPurpose::Rotation);
         let mut plan = Plan {
-            segments,
+            partitions,
             swept,
             purpose,
             round,
@@ -474,7 +477,7 @@ impl Store {
         plan
     }
 
-    /// The next step for a background thread, if a segment needs one. All changes must be published. Several steps may
+    /// The next step for a background thread, if a partition needs one. All changes must be published. Several steps may
     /// run at once, and each result must get to [`Store::end_sweep`].
     pub fn begin_sweep(&mut self) -> Result<Option<SweepStep>, Error> {
         self.begin_sweep_for(SweepPurpose::Rotation)
@@ -485,7 +488,7 @@ impl Store {
             return Ok(None);
         }
         let Some(plan) = self.plan_step(purpose, true)? else { return Ok(None) };
-        self.sweep.running.extend(plan.segments.iter().map(|bytes| Plan::decode(bytes).start.to_vec()));
+        self.sweep.running.extend(plan.partitions.iter().map(|bytes| Plan::decode(bytes).start.to_vec()));
         Ok(Some(SweepStep {
             plan,
             view: self.reader.view(),
@@ -499,7 +502,7 @@ impl Store {
         if is_due || !self.tree.disk_state().can_grow() {
             let may_begin = self.is_published()
                 && self.sweep.running.is_empty()
-                && self.segment_in_compression().is_none();
+                && self.partition_in_compression().is_none();
             match self.begin_sweep_for(SweepPurpose::Reclaim)? {
                 Some(step) => return Ok(Some(step)),
                 None if self.is_searching_hidden_keys() => {}
@@ -516,7 +519,7 @@ impl Store {
     }
 
     pub(crate) fn count_erasure_step(&mut self) {
-        self.sweep.erasure_bytes += self.sweep.shape.segment_bytes as u64;
+        self.sweep.erasure_bytes += self.sweep.shape.partition_bytes as u64;
     }
 
     /// Whether [`Store::reclaim_base`] has work left, for which the disk has room.
@@ -531,9 +534,9 @@ impl Store {
         Ok(lost > 0 && 4 * lost >= self.contents().count_at_most(&KeyRange::all())?)
     }
 
-    /// Whether a segment has deltas.
+    /// Whether a partition has deltas.
     pub fn has_deltas(&mut self) -> Result<bool, Error> {
-        Ok(self.has_base() && !self.segment_lists()?.with_deltas.is_empty())
+        Ok(self.has_base() && !self.partition_lists()?.with_deltas.is_empty())
     }
 
     /// Runs a step on this thread. Returns whether there was one.
@@ -548,7 +551,7 @@ impl Store {
             }
             if !self.can_repeat(&plan) {
                 let name = self.tree.pager().name();
-                return Err(Error::growing(name, 0, plan.shape.segment_bytes as u64, Errno::NOSPC.into()));
+                return Err(Error::growing(name, 0, plan.shape.partition_bytes as u64, Errno::NOSPC.into()));
             }
         }
         Ok(false)
@@ -590,21 +593,21 @@ impl Contents<'_> {
         Ok(())
     }
 
-    /// Whether two neighbors together, with their heads, are so small that one segment should replace them.
+    /// Whether two neighbors together, with their heads, are so small that one partition should replace them.
     fn should_join(
         &self,
-        first: &Segment<'_>,
-        second: &Segment<'_>,
+        first: &Partition<'_>,
+        second: &Partition<'_>,
         shape: &BaseShape,
     ) -> Result<bool, Error> {
         let entries: usize = first.runs().chain(second.runs()).map(|run| run.entries as usize).sum();
         let bytes = (first.stored_bytes() + second.stored_bytes()) as usize;
-        if bytes > shape.segment_bytes / 2 || entries > shape.segment_entries / 2 {
+        if bytes > shape.partition_bytes / 2 || entries > shape.partition_entries / 2 {
             return Ok(false);
         }
         let heads = self.heads_between(first.start, second.end)?;
         let (from, to) = heads.bounds();
         let (live_heads, _) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
-        Ok(live_heads as usize <= shape.segment_entries / 2)
+        Ok(live_heads as usize <= shape.partition_entries / 2)
     }
 }

@@ -1,4 +1,4 @@
-//! The sizes and the segments of the base. `tests/store` compares its reads with a model.
+//! The sizes and the partitions of the base. `tests/store` compares its reads with a model.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -81,7 +81,7 @@ fn the_space_of_a_removed_large_value_returns_in_the_next_rotation() {
 }
 
 #[test]
-fn keys_with_a_long_common_prefix_fill_many_segments() {
+fn keys_with_a_long_common_prefix_fill_many_partitions() {
     let long = |number: u32| [vec![b'p'; 2000], key(number)].concat();
     for seed in 0..3 {
         println!("seed {seed}");
@@ -90,7 +90,7 @@ fn keys_with_a_long_common_prefix_fill_many_segments() {
         let mut model = BTreeMap::from([(b"~".to_vec(), 0)]);
         for round in 0..6 {
             store.set_blind_puts(round == 2);
-            // The first round puts the highest key, so the labels of the next segments get ever closer.
+            // The first round puts the highest key, so the labels of the next partitions get ever closer.
             let numbers = if round == 0 { vec![999] } else { Vec::new() };
             let numbers = numbers.into_iter().chain((0..250).map(|_| rng.random_range(0..400)));
             let keys: BTreeMap<_, _> = numbers.map(|number| (long(number), number as usize % 7)).collect();
@@ -112,7 +112,7 @@ fn keys_with_a_long_common_prefix_fill_many_segments() {
 
             let view = store.reader().view();
             assert_eq!(view.audit().unwrap(), [""; 0]);
-            assert!(round > 2 || store.count_segments() > 30, "{} segments", store.count_segments());
+            assert!(round > 2 || store.count_partitions() > 30, "{} partitions", store.count_partitions());
             for number in 0..400 {
                 let len = view.get(&long(number), 0).unwrap().map(|item| item.value_len().unwrap());
                 assert_eq!(len, model.get(&long(number)).copied());
@@ -136,7 +136,7 @@ fn keys_with_a_long_common_prefix_fill_many_segments() {
 #[test]
 fn the_put_of_a_new_key_and_a_short_range_verify_no_whole_index() {
     let mut store = open(BaseShape::default());
-    // The store is so large that the one segment of the small keys is not split.
+    // The store is so large that the one partition of the small keys is not split.
     change(&mut store, (0..100).map(|number| ([b"z", &key(number)[..]].concat(), Some(1 << 20))));
     change(&mut store, (0..4000).map(|number| (key(2 * number), Some(300))));
     sweep_all(&mut store);
@@ -204,7 +204,7 @@ fn a_range_returns_the_right_keys_or_fails_if_a_row_is_corrupt() {
     assert_eq!([false, true].map(|back| keys_from(2000, back).unwrap()), expected);
 
     // A row that seems to begin earlier would be skipped.
-    let id = view.contents().segment_of(&key(2000)).unwrap().runs().next().unwrap().id;
+    let id = view.contents().partition_of(&key(2000)).unwrap().runs().next().unwrap().id;
     let run = view.contents().run(id).unwrap();
     let mut stored = vec![0; file.metadata().unwrap().len() as usize];
     file.read_exact_at(&mut stored, 0).unwrap();
@@ -212,7 +212,7 @@ fn a_range_returns_the_right_keys_or_fails_if_a_row_is_corrupt() {
         let mut failures = 0;
         for row in keys.iter().map(|key| run.row_of(key)) {
             let fields = [run.start_of(row).position as u32, run.rank_of(row) as u32].map(u32::to_le_bytes);
-            // The runs of other segments may have the same row.
+            // The runs of other partitions may have the same row.
             let places = (0..).zip(stored.windows(8)).filter(|(_, bytes)| *bytes == fields.as_flattened());
             let places = Vec::from_iter(places.map(|(at, _)| at));
             let write = |bytes: [u8; 4]| places.iter().for_each(|at| file.write_all_at(&bytes, *at).unwrap());
@@ -228,14 +228,14 @@ fn a_range_returns_the_right_keys_or_fails_if_a_row_is_corrupt() {
 }
 
 #[test]
-fn segments_between_two_long_starts_get_new_labels() {
+fn partitions_between_two_long_starts_get_new_labels() {
     let long = |number: u32| [vec![b'p'; 2000], key(number)].concat();
     let mut store = open(BaseShape { window_bytes: u64::MAX, ..BaseShape::TINY });
     for numbers in [900..920, 0..400] {
         change(&mut store, numbers.map(|number| (long(number), Some(1))));
         sweep_all(&mut store);
     }
-    assert!(store.count_segments() > 70, "{} segments", store.count_segments());
+    assert!(store.count_partitions() > 70, "{} partitions", store.count_partitions());
     assert_eq!(store.reader().view().audit().unwrap(), [""; 0]);
 }
 

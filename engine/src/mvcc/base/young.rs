@@ -102,9 +102,9 @@ impl Young {
         while let Some((leaf, first)) = cursor.leaf() {
             let indexes = first..end.map_or(leaf.len(), |end| leaf.lower_bound(end));
             let is_full = |young: &Young, heads| {
-                young.entries.len() >= shape.segment_bytes
-                    || young.count >= shape.segment_entries
-                    || heads >= 2 * shape.segment_entries
+                young.entries.len() >= shape.partition_bytes
+                    || young.count >= shape.partition_entries
+                    || heads >= 2 * shape.partition_entries
             };
             find_candidates(contents, leaf, indexes.clone(), revisions, &mut candidates)?;
             let mut candidates = candidates.iter().peekable();
@@ -114,7 +114,7 @@ impl Young {
                     if index > first {
                         leaf.key(index - 1, &mut previous_key);
                     }
-                    // The bound of a segment is stored several times, so it is as short as possible.
+                    // The bound of a partition is stored several times, so it is as short as possible.
                     let cut = separator(&previous_key, &self.key);
                     if !is_long(cut) {
                         return Ok(Some(cut.to_vec()));

@@ -79,7 +79,7 @@ pub(super) fn check_entry(
             Ok(())
         }
         schema::DICTIONARIES => super::compression::check_entry(key, value),
-        schema::SEGMENTS => layers::check_segment(key, value).map_err(|error| error.to_string()),
+        schema::PARTITIONS => layers::check_partition(key, value).map_err(|error| error.to_string()),
         schema::RUNS => layers::check_run_value(key, value).map_err(|error| error.to_string()),
         schema::KEPT_RECORDS => revision().map(drop),
         _ => Ok(()),

@@ -34,7 +34,7 @@ const MAX_SHRINK_CHECKPOINTS: u32 = 16;
 const SHRINK_SLICE: usize = 1024;
 /// The rest of a longer compaction is left to the next opening.
 const MAX_SHRINK_SLICES: u32 = 256;
-/// A step of the sweep may rewrite a whole segment, so a larger store runs none.
+/// A step of the sweep may rewrite a whole partition, so a larger store runs none.
 const MAX_SHRINK_SWEEP_BYTES: u64 = 16 << 20;
 
 impl Store {

@@ -3,7 +3,7 @@
 //! A large batch of new history is split among several threads. Only the first part adds samples to the dictionary. The
 //! others use it as it was at the start of the job.
 //!
-//! The rewrite of one segment of the base is a job like the others, because only one at a time may extend the newest
+//! The rewrite of one partition of the base is a job like the others, because only one at a time may extend the newest
 //! dictionary.
 
 use std::ops::Range;
@@ -41,7 +41,7 @@ pub(crate) struct Job {
     /// The keys of the extents. The job may stop earlier.
     pub(super) extents: Vec<Revision>,
     /// Takes the place of the extents.
-    pub(super) segment: Option<SegmentJob>,
+    pub(super) partition: Option<PartitionJob>,
     /// The extents from this key on have only short values, so the probe need not read them.
     pub(super) only_short_from: Revision,
     pub(super) max_bytes: usize,
@@ -64,7 +64,7 @@ pub(crate) struct JobDone {
     /// The extents up to this revision were visited, and the new ones begin no later.
     pub(super) last: Revision,
     pub(super) groups: Vec<Group>,
-    pub(super) segment: Option<SegmentDone>,
+    pub(super) partition: Option<PartitionDone>,
     /// The id of the encoder's dictionary.
     pub(super) dictionary: u64,
     pub(super) encoder: Option<Box<Encoder>>,
@@ -81,12 +81,18 @@ impl Job {
     pub(crate) fn run(mut self, pace: &mut dyn FnMut(u64)) -> Result<JobDone, Error> {
         let contents = self.view.contents().verifying();
         let encoder = self.encoder.take();
-        let segment = self.segment.take();
+        let partition = self.partition.take();
         let last = self.extents.last().copied().unwrap_or_default();
-        let mut done =
-            JobDone { number: self.number, last, groups: Vec::new(), segment: None, dictionary: 0, encoder };
-        if let Some(segment) = segment {
-            return self.recode_segment(segment, done, pace);
+        let mut done = JobDone {
+            number: self.number,
+            last,
+            groups: Vec::new(),
+            partition: None,
+            dictionary: 0,
+            encoder,
+        };
+        if let Some(partition) = partition {
+            return self.recode_partition(partition, done, pace);
         }
         let pace = &mut |bytes: usize| {
             if self.is_rewrite {
@@ -413,13 +419,13 @@ impl Output<'_> {
 const MAX_FAILURES: u32 = 64;
 const PROBE_EVERY: u32 = 16;
 
-pub(super) struct SegmentJob {
+pub(super) struct PartitionJob {
     pub(super) step: SweepStep,
     /// The first key to rewrite.
     pub(super) from: Vec<u8>,
 }
 
-pub(super) struct SegmentDone {
+pub(super) struct PartitionDone {
     pub(super) swept: Swept,
     /// Where the rewrite continues; `None` at the end of the base.
     pub(super) next: Option<Vec<u8>>,
@@ -427,9 +433,9 @@ pub(super) struct SegmentDone {
 }
 
 impl Job {
-    pub(super) fn recode_segment(
+    pub(super) fn recode_partition(
         &self,
-        SegmentJob { step, from }: SegmentJob,
+        PartitionJob { step, from }: PartitionJob,
         mut done: JobDone,
         pace: &mut dyn FnMut(u64),
     ) -> Result<JobDone, Error> {
@@ -474,7 +480,7 @@ impl Job {
         };
         let (swept, next) = step.run_recoding(&from, &mut recode, pace)?;
         drop(compression);
-        done.segment = Some(SegmentDone { swept, next, uses_dictionary });
+        done.partition = Some(PartitionDone { swept, next, uses_dictionary });
         Ok(done)
     }
 }

@@ -10,7 +10,7 @@
 //! A full dictionary is followed by a new one. A reader uses a dictionary in place, in the tree of its own view, so
 //! it makes no copy, and an old view keeps its dictionaries.
 //!
-//! The sweep copies compressed values to the base as they are. After the extents, a rewrite passes over the segments
+//! The sweep copies compressed values to the base as they are. After the extents, a rewrite passes over the partitions
 //! (`job.rs`).
 //!
 //! # Crash safety
@@ -95,7 +95,7 @@ pub(crate) struct Progress {
     /// Jobs have visited all extents before this key.
     from: Revision,
     pass: Pass,
-    /// The rewrite goes on with the segments of the base.
+    /// The rewrite goes on with the partitions of the base.
     includes_base: bool,
     /// Jobs continue no dictionary with a lower id.
     min_dictionary: u64,

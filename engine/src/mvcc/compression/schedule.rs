@@ -11,7 +11,7 @@ use base::mutants::fault;
 use base::threads::CoreCount;
 
 use super::encoder::Encoder;
-use super::job::{SegmentDone, SegmentJob};
+use super::job::{PartitionDone, PartitionJob};
 use super::{Compression, Job, JobDone, MIN_VALUE_BYTES, Pass, Progress};
 use crate::btree::DiskState;
 use crate::error::Error;
@@ -56,9 +56,9 @@ pub(crate) enum OldDictionaries {
 /// The part of a rewrite that [`Store::replace_old_dictionaries`] has started.
 #[derive(Clone, Copy, Default)]
 struct Replacement {
-    /// Where it has last resumed after a lack of space, and whether it has passed a segment since then.
+    /// Where it has last resumed after a lack of space, and whether it has passed a partition since then.
     resumed_at: Option<Revision>,
-    has_passed_segment: bool,
+    has_passed_partition: bool,
     repeated_passes: u32,
 }
 
@@ -103,8 +103,8 @@ struct Running {
     /// The keys of the extents that were changed since the job began.
     changed: Vec<Revision>,
     extents: RangeInclusive<Revision>,
-    /// The key of the segment that takes their place.
-    segment: Option<Vec<u8>>,
+    /// The key of the partition that takes their place.
+    partition: Option<Vec<u8>>,
 }
 
 /// What has become of the groups of a job.
@@ -265,13 +265,13 @@ impl Store {
     /// Call it when the rewrite of [`Store::rewrite_values`] has stopped, after a checkpoint. If older dictionaries
     /// remain, the rewrite resumes in the reserve of a full disk, or passes again over the extents that it has missed.
     pub(crate) fn replace_old_dictionaries(&mut self) -> Result<OldDictionaries, Error> {
-        let Replacement { resumed_at, has_passed_segment, repeated_passes } =
+        let Replacement { resumed_at, has_passed_partition, repeated_passes } =
             self.compressor.replacement.take().unwrap_or_default();
         if !self.contents().has_dictionary_before(self.compressor.min_dictionary)? {
             return Ok(OldDictionaries::Deleted);
         }
         let suspended = self.compressor.suspended;
-        let is_stuck = suspended.is_some() && suspended == resumed_at && !has_passed_segment;
+        let is_stuck = suspended.is_some() && suspended == resumed_at && !has_passed_partition;
         if is_stuck || repeated_passes == MAX_REPEATED_PASSES {
             return Ok(OldDictionaries::Kept);
         }
@@ -280,7 +280,7 @@ impl Store {
         // A suspended pass resumes. Otherwise another one starts at the first extent.
         let repeated_passes = if suspended.is_some() { repeated_passes } else { repeated_passes + 1 };
         self.compressor.replacement =
-            Some(Replacement { resumed_at: suspended, has_passed_segment: false, repeated_passes });
+            Some(Replacement { resumed_at: suspended, has_passed_partition: false, repeated_passes });
         if suspended.is_none() {
             self.compressor.base_from = self.has_base().then(Vec::new);
         }
@@ -317,7 +317,7 @@ impl Store {
     fn progress_to_save(&self) -> Option<Progress> {
         let Compressor { settings, next, rewrite, base_from, suspended, min_dictionary, probes, .. } =
             &self.compressor;
-        // A restart begins again with the first segment, and changes none that is rewritten.
+        // A restart begins again with the first partition, and changes none that is rewritten.
         let includes_base = base_from.is_some() && (probes.is_none() || settings.is_none());
         let at = |from, pass| Some(Progress { from, pass, includes_base, min_dictionary: *min_dictionary });
         let rewrite_from =
@@ -383,10 +383,10 @@ impl Store {
         rewrite.is_some() || (base_from.is_some() && suspended.is_none())
     }
 
-    /// The key of the segment that a job is rewriting. On a full disk that job may be lost, so it does not count.
-    pub(in crate::mvcc) fn segment_in_compression(&self) -> Option<&[u8]> {
-        let segment = self.compressor.running.as_ref()?.segment.as_deref();
-        segment.filter(|_| self.is_rewriting_values() && self.tree.disk_state().can_grow())
+    /// The key of the partition that a job is rewriting. On a full disk that job may be lost, so it does not count.
+    pub(in crate::mvcc) fn partition_in_compression(&self) -> Option<&[u8]> {
+        let partition = self.compressor.running.as_ref()?.partition.as_deref();
+        partition.filter(|_| self.is_rewriting_values() && self.tree.disk_state().can_grow())
     }
 
     /// The bytes that compression saves in the records that [`Store::data_bytes`] counts. Cheap.
@@ -463,9 +463,9 @@ impl Store {
         if is_rewrite && self.sweep.is_erasure_paused {
             return None;
         }
-        let (extents, segment) = match new_extents.or_else(|| self.extents_to_rewrite(max_bytes)) {
+        let (extents, partition) = match new_extents.or_else(|| self.extents_to_rewrite(max_bytes)) {
             Some(extents) => (extents, None),
-            None => (Vec::new(), Some(self.segment_to_rewrite()?)),
+            None => (Vec::new(), Some(self.partition_to_rewrite()?)),
         };
         if is_rewrite {
             self.count_erasure_step();
@@ -474,9 +474,14 @@ impl Store {
         let number = JOBS.fetch_add(1, Ordering::Relaxed);
         let [first, last] =
             [extents.first(), extents.last()].map(|key| key.copied().unwrap_or(Revision::END));
-        let (segment, start) = segment.unzip();
-        self.compressor.running =
-            Some(Running { number, is_rewrite, changed: Vec::new(), extents: first..=last, segment: start });
+        let (partition, start) = partition.unzip();
+        self.compressor.running = Some(Running {
+            number,
+            is_rewrite,
+            changed: Vec::new(),
+            extents: first..=last,
+            partition: start,
+        });
 
         let encoder = self.compressor.encoder.take();
         let Compressor { settings, min_dictionary, replacement, .. } = &self.compressor;
@@ -486,7 +491,7 @@ impl Store {
             max_bytes: max_bytes.max(settings.as_ref().map_or(0, |settings| settings.min_batch_bytes)),
             settings: settings.clone(),
             extents,
-            segment,
+            partition,
             only_short_from: self.compressor.only_short_from.unwrap_or(Revision::END),
             min_dictionary: (*min_dictionary).max(1),
             is_rewrite,
@@ -517,8 +522,8 @@ impl Store {
         Some(extents)
     }
 
-    /// The job for the next segment of a rewrite that has passed the extents, and that segment's key.
-    fn segment_to_rewrite(&mut self) -> Option<(SegmentJob, Vec<u8>)> {
+    /// The job for the next partition of a rewrite that has passed the extents, and that partition's key.
+    fn partition_to_rewrite(&mut self) -> Option<(PartitionJob, Vec<u8>)> {
         let from = self.compressor.base_from.clone().filter(|_| self.compressor.suspended.is_none())?;
         if !self.tree.disk_state().can_grow() && !self.compressor.may_use_reserve() {
             self.compressor.suspended = Some(self.compressor.next);
@@ -527,12 +532,12 @@ impl Store {
         // An error means a bad page, which ends the next step of maintenance.
         let (step, start) =
             self.begin_recoding(&from).inspect_err(|_| self.compressor.base_from = None).ok()?;
-        Some((SegmentJob { step, from }, start))
+        Some((PartitionJob { step, from }, start))
     }
 
-    /// Replaces the runs of a segment, whose values may name the dictionary of this id and `content`.
-    fn adopt_segment(&mut self, done: SegmentDone, dictionary: u64, content: &[u8]) -> Result<(), Error> {
-        let SegmentDone { swept, next, uses_dictionary } = done;
+    /// Replaces the runs of a partition, whose values may name the dictionary of this id and `content`.
+    fn adopt_partition(&mut self, done: PartitionDone, dictionary: u64, content: &[u8]) -> Result<(), Error> {
+        let PartitionDone { swept, next, uses_dictionary } = done;
         let recoded = self.end_recoding(swept, |store| {
             let stored_len = store.contents().trusting().dictionary(dictionary)?.map(<[u8]>::len);
             if uses_dictionary && stored_len != Some(content.len()) {
@@ -550,7 +555,7 @@ impl Store {
                 // A rewrite that nobody requested does not read all of a base that has nothing to compress.
                 compressor.base_from =
                     next.filter(|_| compressor.probes.is_none_or(|jobs| jobs < MAX_PROBES));
-                compressor.replacement.iter_mut().for_each(|part| part.has_passed_segment = true);
+                compressor.replacement.iter_mut().for_each(|part| part.has_passed_partition = true);
             }
         }
         Ok(())
@@ -558,13 +563,13 @@ impl Store {
 
     /// Replaces extents with the results of the job. Ignores any job but the last one.
     pub(crate) fn end_compression(&mut self, done: JobDone) -> Result<(), Error> {
-        let JobDone { number, last, groups, segment, dictionary, encoder } = done;
+        let JobDone { number, last, groups, partition, dictionary, encoder } = done;
         let Some(job) = self.compressor.running.take_if(|running| running.number == number) else {
             return Ok(());
         };
         let content = encoder.as_ref().map_or(&[][..], |encoder| encoder.dictionary());
-        if let Some(segment) = segment {
-            self.adopt_segment(segment, dictionary, content)?;
+        if let Some(partition) = partition {
+            self.adopt_partition(partition, dictionary, content)?;
         } else {
             self.compressor.note_result(&job, &groups);
             let adoption = self.adopt_groups(&job, groups, dictionary, content)?;

@@ -467,8 +467,8 @@ impl StateMachine {
 
 // The sorted base, and the space that a compaction frees in it.
 //
-// The sweep follows the writes, and a replaced entry stays in the base until its segment is folded. That writes least.
-// But a physical compaction and the quota need the space at once, and then all segments with such entries are folded.
+// The sweep follows the writes, and a replaced entry stays in the base until its partition is folded. That writes least.
+// But a physical compaction and the quota need the space at once, and then all partitions with such entries are folded.
 
 impl StateMachine {
     /// See [`engine::Store::add_base`]. Call it between two batches, after the directory's format is raised.

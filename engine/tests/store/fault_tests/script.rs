@@ -11,8 +11,8 @@ use rand_chacha::ChaCha8Rng;
 const KEYS: u64 = 40;
 /// Its runs are long enough for lent pages.
 pub(crate) const WIDE: BaseShape = BaseShape {
-    segment_bytes: 48 << 10,
-    segment_entries: 64,
+    partition_bytes: 48 << 10,
+    partition_entries: 64,
     max_deltas: 4,
     window_bytes: 128 << 10,
     ..BaseShape::TINY
@@ -53,7 +53,7 @@ impl Entry {
         match self {
             Entry::Write(seed, values) => {
                 let random = &mut ChaCha8Rng::seed_from_u64(seed);
-                // Only a segment without leases has blind puts.
+                // Only a partition without leases has blind puts.
                 let has_few_leases = store.has_base();
                 let mut write = store.begin();
                 for _ in 0..random.random_range(1..5) {

@@ -48,7 +48,7 @@ fn random_histories_without_a_base_agree_with_the_model() {
     assert!(done.len() == seeds.count() && done.iter().all(|operations| *operations >= length));
 }
 
-/// Tiny segments give each history deltas, folds, splits and windows. Some stores get their base late, as old ones do.
+/// Tiny partitions give each history deltas, folds, splits and windows. Some stores get their base late, as old ones do.
 #[test]
 fn random_histories_agree_with_the_model() {
     let seeds = test_size::seeds(1..1 + scaled(SEEDS).max(6));
@@ -56,7 +56,7 @@ fn random_histories_agree_with_the_model() {
     on_all_cores(seeds, |seed| {
         let index = seed as usize;
         let wide =
-            BaseShape { segment_bytes: 40 << 10, segment_entries: 64, max_deltas: 4, ..BaseShape::TINY };
+            BaseShape { partition_bytes: 40 << 10, partition_entries: 64, max_deltas: 4, ..BaseShape::TINY };
         let shape = Shape {
             keys: [150, 40, 400, 3, 150][index % 5],
             long: [0.0, 0.1, 0.0, 0.5][index % 4],

@@ -116,7 +116,7 @@ pub struct ServerBuilder {
     has_tiny_base: bool,
 }
 
-/// With this variable, a few dozen keys fill several segments of a debug build's sorted base. So a short history meets
+/// With this variable, a few dozen keys fill several partitions of a debug build's sorted base. So a short history meets
 /// deltas, folds and windows.
 pub const TINY_BASE: (&str, &str) = ("GRAVEN_TEST_TINY_BASE", "1");
 

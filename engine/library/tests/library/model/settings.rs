@@ -48,7 +48,7 @@ pub(super) struct Settings {
     uncompressed_prefix: bool,
     /// The file is then larger than the memory, so it is read and written in another way.
     is_cold: bool,
-    /// A few keys then fill several segments of the base, with deltas and windows.
+    /// A few keys then fill several partitions of the base, with deltas and windows.
     has_tiny_segments: bool,
     forces_blind_puts: bool,
 }

@@ -20,7 +20,7 @@ impl Fixture {
         store.publish();
     }
 
-    /// A store whose keys are all in the base, and whose segments have deltas.
+    /// A store whose keys are all in the base, and whose partitions have deltas.
     fn with_deltas() -> Fixture {
         let mut fixture = Fixture::new(CheckpointPolicy::default(), TICK);
         let rng = &mut ChaCha8Rng::seed_from_u64(1);
@@ -128,7 +128,7 @@ fn deltas_are_folded_for_readers_and_only_for_them() {
 
     let sweeps = fixture.sweeps;
     read_all(&mut fixture);
-    assert_eq!((fixture.sweeps, fixture.hash()), (sweeps, hash), "a segment without deltas is left alone");
+    assert_eq!((fixture.sweeps, fixture.hash()), (sweeps, hash), "a partition without deltas is left alone");
 }
 
 #[test]
@@ -153,10 +153,10 @@ fn the_sweep_takes_over_at_every_point_of_a_compaction() {
     assert_eq!((&stages[..], hashes.len()), (&[(false, false), (true, false), (true, true)][..], 1));
 }
 
-/// The compacted history that the sweep has not moved, after heavy writes to a store of many segments.
+/// The compacted history that the sweep has not moved, after heavy writes to a store of many partitions.
 fn unswept_after_writes(memory_bytes: u64) -> (Fixture, u64) {
     let mut fixture = Fixture::empty(CheckpointPolicy::default(), TICK);
-    fixture.store.set_base_shape(BaseShape { segment_bytes: 32 << 10, ..BaseShape::default() });
+    fixture.store.set_base_shape(BaseShape { partition_bytes: 32 << 10, ..BaseShape::default() });
     fixture.store.set_process_memory(memory_bytes);
     let mut fixture = fixture.filled();
     let rng = &mut ChaCha8Rng::seed_from_u64(1);

@@ -20,7 +20,7 @@ use super::{
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::limits::MAX_INLINE_BYTES;
-use crate::mvcc::base::layers::segment_for_copy;
+use crate::mvcc::base::layers::partition_for_copy;
 use crate::mvcc::check::{self, History};
 use crate::mvcc::compression::Usage;
 use crate::mvcc::layout::extent::{AS_APPENDED, EXTENT_HEADER_BYTES, Extent, REPACKED};
@@ -189,7 +189,7 @@ impl<R: Read> StoredImport<R> {
             _ if weight != Weight::Live => {
                 invalid(format!("the bucket {} has an entry that is not live", bucket.name()))
             }
-            schema::SEGMENTS | schema::RUNS | schema::KEPT_RECORDS if self.state.base.is_none() => {
+            schema::PARTITIONS | schema::RUNS | schema::KEPT_RECORDS if self.state.base.is_none() => {
                 invalid(format!("it has the bucket {}, but no sorted base", bucket.name()))
             }
             schema::DROPPED => {
@@ -301,8 +301,8 @@ fn append_entry(
     key: &[u8],
     value: &[u8],
 ) -> Result<(), Error> {
-    if bucket == schema::SEGMENTS {
-        return store.tree.put(bucket, key, &segment_for_copy(key, value)?, weight);
+    if bucket == schema::PARTITIONS {
+        return store.tree.put(bucket, key, &partition_for_copy(key, value)?, weight);
     }
     let would_be_inline = key.len() + value.len() <= MAX_INLINE_BYTES;
     if bucket == schema::REVISIONS && weight == AS_APPENDED && would_be_inline {

@@ -216,7 +216,7 @@ fn rejects_a_stream_without_a_bucket_that_others_refer_to() {
     assert_missed(&export(&with_dropped_records()).0, &buckets);
     assert_missed(
         &export(&random_store_with_base(5, 800)).0,
-        &[schema::SEGMENTS, schema::RUNS, schema::LEASE_KEYS],
+        &[schema::PARTITIONS, schema::RUNS, schema::LEASE_KEYS],
     );
 }
 

@@ -1,18 +1,18 @@
-//! Segments, the values of the bucket `segments`. Their key is the lowest key that they cover. If that is long, it
+//! Partitions, the values of the bucket `partitions`. Their key is the lowest key that they cover. If that is long, it
 //! is cut and labeled as in the bucket `keys` (`layout/long_keys.rs`), but with labels of its own.
 //!
 //! ```text
 //! swept       varint main, varint sub: the runs have what the records below this revision have left
 //! arrived     varint: the bytes that count toward the next fold
 //! start       varint length, and the lowest key
-//! end         varint length, and the start of the next segment; empty in the last one
+//! end         varint length, and the start of the next partition; empty in the last one
 //! runs        the base run first and the newest delta last, each of 60 bytes, little endian:
 //!             id u64, generation u64, data bytes u64, live bytes u64,
 //!             stored bytes u32, entries u32, weight i32, unknown u32, leased u32, merges u32, kept u32
 //! ```
 //!
-//! The segments cover all keys. A segment without keys has no run. Before the first step the bucket is empty, which
-//! stands for one such segment.
+//! The partitions cover all keys. A partition without keys has no run. Before the first step the bucket is empty, which
+//! stands for one such partition.
 
 use std::borrow::Cow;
 use std::ops::Bound;
@@ -27,10 +27,10 @@ use crate::schema;
 
 const RUN_INFO_BYTES: usize = 60;
 const WIDE_FIELDS_BYTES: usize = 32;
-/// The segment of a base without a step so far.
-const FIRST_SEGMENT: &[u8] = &[0; 5];
+/// The partition of a base without a step so far.
+const FIRST_PARTITION: &[u8] = &[0; 5];
 
-/// What a segment knows about one of its runs.
+/// What a partition knows about one of its runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RunInfo {
     pub(super) id: u64,
@@ -88,22 +88,22 @@ impl RunInfo {
     }
 }
 
-/// A stored segment.
+/// A stored partition.
 #[derive(Clone, Copy)]
-pub(super) struct Segment<'v> {
+pub(super) struct Partition<'v> {
     pub(super) bytes: &'v [u8],
     pub(super) swept: Revision,
     pub(super) arrived: u64,
     pub(super) start: &'v [u8],
-    /// `None` in the last segment.
+    /// `None` in the last partition.
     pub(super) end: Option<&'v [u8]>,
     runs: &'v [[u8; RUN_INFO_BYTES]],
 }
 
-impl<'v> Segment<'v> {
+impl<'v> Partition<'v> {
     /// `None` if the bytes are malformed.
     #[inline]
-    pub(super) fn decode(bytes: &'v [u8]) -> Option<Segment<'v>> {
+    pub(super) fn decode(bytes: &'v [u8]) -> Option<Partition<'v>> {
         let mut rest = bytes;
         let swept = Revision::new(varint::take_i64(&mut rest)?, varint::take_i64(&mut rest)?);
         let arrived = varint::take(&mut rest)?;
@@ -114,7 +114,7 @@ impl<'v> Segment<'v> {
         let start = take_key()?;
         let end = Some(take_key()?).filter(|end| !end.is_empty());
         let (runs, []) = rest.as_chunks() else { return None };
-        Some(Segment { bytes, swept, arrived, start, end, runs })
+        Some(Partition { bytes, swept, arrived, start, end, runs })
     }
 
     /// The base run first, and the newest delta last.
@@ -131,7 +131,7 @@ impl<'v> Segment<'v> {
         self.runs().map(|run| u64::from(run.stored_bytes)).sum()
     }
 
-    /// Whether the bucket may have the segment under this key.
+    /// Whether the bucket may have the partition under this key.
     pub(super) fn has_tree_key(&self, key: &[u8]) -> bool {
         if is_long(self.start) { label_of(key, self.start).is_some() } else { self.start == key }
     }
@@ -152,9 +152,9 @@ pub(super) fn bounds<'k>(start: &'k [u8], end: Option<&'k [u8]>) -> (Bound<&'k [
     (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded))
 }
 
-/// A segment that the tree does not have yet.
+/// A partition that the tree does not have yet.
 #[derive(Default)]
-pub(super) struct NewSegment {
+pub(super) struct NewPartition {
     pub(super) swept: Revision,
     pub(super) arrived: u64,
     pub(super) start: Vec<u8>,
@@ -162,7 +162,7 @@ pub(super) struct NewSegment {
     pub(super) runs: Vec<RunInfo>,
 }
 
-impl NewSegment {
+impl NewPartition {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for number in [self.swept.main as u64, self.swept.sub as u64, self.arrived] {
@@ -178,73 +178,76 @@ impl NewSegment {
 }
 
 #[cold]
-pub(super) fn malformed_segment(key: &[u8]) -> Error {
-    inconsistent(format_args!("the segment of key \"{}\" is missing or malformed", display_key(key)))
+pub(super) fn malformed_partition(key: &[u8]) -> Error {
+    inconsistent(format_args!("the partition of key \"{}\" is missing or malformed", display_key(key)))
 }
 
 impl Store {
-    /// Adds a segment, or replaces the one with the same start.
-    pub(super) fn put_segment(&mut self, segment: &NewSegment) -> Result<(), Error> {
-        let encoded = segment.encode();
-        let key =
-            if is_long(&segment.start) { self.label_segment(&segment.start)? } else { segment.start.clone() };
-        self.tree.put(schema::SEGMENTS, &key, &encoded, Weight::Live)?;
-        self.sweep.note_segment(&Segment::decode(&encoded).expect("it was just encoded"));
+    /// Adds a partition, or replaces the one with the same start.
+    pub(super) fn put_partition(&mut self, partition: &NewPartition) -> Result<(), Error> {
+        let encoded = partition.encode();
+        let key = if is_long(&partition.start) {
+            self.label_partition(&partition.start)?
+        } else {
+            partition.start.clone()
+        };
+        self.tree.put(schema::PARTITIONS, &key, &encoded, Weight::Live)?;
+        self.sweep.note_partition(&Partition::decode(&encoded).expect("it was just encoded"));
         Ok(())
     }
 
-    pub(super) fn delete_segment(&mut self, start: &[u8]) -> Result<(), Error> {
-        let key = self.contents().segment_bound_of(start)?;
-        self.tree.delete(schema::SEGMENTS, &key).map(drop)
+    pub(super) fn delete_partition(&mut self, start: &[u8]) -> Result<(), Error> {
+        let key = self.contents().partition_bound_of(start)?;
+        self.tree.delete(schema::PARTITIONS, &key).map(drop)
     }
 
-    /// The tree key for a segment with a long start.
-    fn label_segment(&mut self, start: &[u8]) -> Result<Vec<u8>, Error> {
+    /// The tree key for a partition with a long start.
+    fn label_partition(&mut self, start: &[u8]) -> Result<Vec<u8>, Error> {
         let label_at = |at: &LabelPosition<'_>| {
             at.found.map(|(label, _)| label).or_else(|| labels::between(at.below, at.above))
         };
-        let position = self.contents().find_segment_label(start)?;
+        let position = self.contents().find_partition_label(start)?;
         let (mut label, below) = (label_at(&position), position.below);
         if label.is_none() {
-            self.relabel(schema::SEGMENTS, &start[..MAX_SHORT_KEY_BYTES], below)?;
-            label = label_at(&self.contents().find_segment_label(start)?);
+            self.relabel(schema::PARTITIONS, &start[..MAX_SHORT_KEY_BYTES], below)?;
+            label = label_at(&self.contents().find_partition_label(start)?);
         }
-        Ok(labeled(start, label.ok_or_else(|| malformed_segment(start))?))
+        Ok(labeled(start, label.ok_or_else(|| malformed_partition(start))?))
     }
 }
 
 impl<'v> Contents<'v> {
-    /// The only segment, while the bucket has none.
-    fn unstored_segment(&self) -> Option<Segment<'v>> {
-        let is_new = self.bucket(schema::SEGMENTS).root.count == 0 && self.base()?.next_run == 0;
-        Segment::decode(FIRST_SEGMENT).filter(|_| is_new)
+    /// The only partition, while the bucket has none.
+    fn unstored_partition(&self) -> Option<Partition<'v>> {
+        let is_new = self.bucket(schema::PARTITIONS).root.count == 0 && self.base()?.next_run == 0;
+        Partition::decode(FIRST_PARTITION).filter(|_| is_new)
     }
 
-    /// The position of a long key among the starts of the segments.
+    /// The position of a long key among the starts of the partitions.
     #[cold]
-    fn find_segment_label(&self, key: &[u8]) -> Result<LabelPosition<'v>, Error> {
-        let bucket = self.bucket(schema::SEGMENTS);
+    fn find_partition_label(&self, key: &[u8]) -> Result<LabelPosition<'v>, Error> {
+        let bucket = self.bucket(schema::PARTITIONS);
         let mut at = LabelPosition { found: None, below: labels::NONE_BELOW, above: labels::NONE_ABOVE };
         let mut tree_key = Vec::new();
         bucket.bisect(&labeled(key, labels::NONE_BELOW), &labeled(key, labels::NONE_ABOVE), |entry| {
             entry.key(&mut tree_key);
             let Some(label) = label_of(&tree_key, key) else { return Ok(false) };
-            let segment =
-                Segment::decode(bucket.value(entry.value())?).ok_or_else(|| malformed_segment(key))?;
-            if segment.start < key {
+            let partition =
+                Partition::decode(bucket.value(entry.value())?).ok_or_else(|| malformed_partition(key))?;
+            if partition.start < key {
                 at.below = label;
             } else {
                 at.above = label;
-                at.found = (segment.start == key).then_some((label, segment.bytes));
+                at.found = (partition.start == key).then_some((label, partition.bytes));
             }
-            Ok(segment.start < key)
+            Ok(partition.start < key)
         })?;
         Ok(at)
     }
 
-    /// The tree key that separates the segments that start below `key` from the others.
-    fn segment_bound_of<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, Error> {
-        Ok(if is_long(key) { labeled(key, self.find_segment_label(key)?.above).into() } else { key.into() })
+    /// The tree key that separates the partitions that start below `key` from the others.
+    fn partition_bound_of<'k>(&self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, Error> {
+        Ok(if is_long(key) { labeled(key, self.find_partition_label(key)?.above).into() } else { key.into() })
     }
 
     /// The range of the bucket `keys` that has the heads from `start` to before `end`.
@@ -252,58 +255,62 @@ impl<'v> Contents<'v> {
         self.tree_range_of(&KeyRange::between(start, end))
     }
 
-    /// The segment that covers `key`. The store must have a base.
+    /// The partition that covers `key`. The store must have a base.
     #[inline]
-    pub(super) fn segment_of(&self, key: &[u8]) -> Result<Segment<'v>, Error> {
-        let bucket = self.bucket(schema::SEGMENTS);
+    pub(super) fn partition_of(&self, key: &[u8]) -> Result<Partition<'v>, Error> {
+        let bucket = self.bucket(schema::PARTITIONS);
         let found = if is_long(key) {
-            let LabelPosition { found, below, .. } = self.find_segment_label(key)?;
+            let LabelPosition { found, below, .. } = self.find_partition_label(key)?;
             bucket.floor_key(&labeled(key, found.map_or(below, |(label, _)| label)))?
         } else {
             bucket.floor_key(key)?
         };
-        let Some(found) = found else { return self.unstored_segment().ok_or_else(|| malformed_segment(key)) };
-        let segment = Segment::decode(bucket.value(found.value())?);
-        segment.filter(|segment| segment.contains(key)).ok_or_else(|| malformed_segment(key))
+        let Some(found) = found else {
+            return self.unstored_partition().ok_or_else(|| malformed_partition(key));
+        };
+        let partition = Partition::decode(bucket.value(found.value())?);
+        partition.filter(|partition| partition.contains(key)).ok_or_else(|| malformed_partition(key))
     }
 
-    /// The segment that covers the keys just below `end`, or the last one. `None` for the empty key.
-    pub(super) fn segment_before(&self, end: Option<&[u8]>) -> Result<Option<Segment<'v>>, Error> {
-        let mut cursor = self.cursor(schema::SEGMENTS);
+    /// The partition that covers the keys just below `end`, or the last one. `None` for the empty key.
+    pub(super) fn partition_before(&self, end: Option<&[u8]>) -> Result<Option<Partition<'v>>, Error> {
+        let mut cursor = self.cursor(schema::PARTITIONS);
         let found = match end {
-            Some(end) => cursor.seek_before(&self.segment_bound_of(end)?)?,
+            Some(end) => cursor.seek_before(&self.partition_bound_of(end)?)?,
             None => cursor.last()?,
         };
         if !found {
-            return Ok(self.unstored_segment().filter(|_| end != Some(b"")));
+            return Ok(self.unstored_partition().filter(|_| end != Some(b"")));
         }
-        let segment = Segment::decode(cursor.value()?).filter(|segment| segment.has_tree_key(cursor.key()));
-        segment.map(Some).ok_or_else(|| malformed_segment(cursor.key()))
+        let partition =
+            Partition::decode(cursor.value()?).filter(|partition| partition.has_tree_key(cursor.key()));
+        partition.map(Some).ok_or_else(|| malformed_partition(cursor.key()))
     }
 
-    /// Calls `visit` for each segment that covers keys from `start` to before `end`.
-    pub(super) fn visit_segments(
+    /// Calls `visit` for each partition that covers keys from `start` to before `end`.
+    pub(super) fn visit_partitions(
         &self,
         start: &[u8],
         end: Option<&[u8]>,
-        mut visit: impl FnMut(Segment<'v>) -> Result<(), Error>,
+        mut visit: impl FnMut(Partition<'v>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut segment = self.segment_of(start)?;
-        let mut cursor = self.cursor(schema::SEGMENTS);
+        let mut partition = self.partition_of(start)?;
+        let mut cursor = self.cursor(schema::PARTITIONS);
         let mut is_first = true;
         loop {
-            visit(segment)?;
-            let Some(next) = segment.end.filter(|next| end.is_none_or(|end| *next < end)) else {
+            visit(partition)?;
+            let Some(next) = partition.end.filter(|next| end.is_none_or(|end| *next < end)) else {
                 return Ok(());
             };
             let found = if std::mem::take(&mut is_first) {
-                cursor.seek(&self.segment_bound_of(next)?)?
+                cursor.seek(&self.partition_bound_of(next)?)?
             } else {
                 cursor.next()?
             };
-            let decoded = if found { Segment::decode(cursor.value()?) } else { None };
-            segment =
-                decoded.filter(|segment| segment.start == next).ok_or_else(|| malformed_segment(next))?;
+            let decoded = if found { Partition::decode(cursor.value()?) } else { None };
+            partition = decoded
+                .filter(|partition| partition.start == next)
+                .ok_or_else(|| malformed_partition(next))?;
         }
     }
 }
