@@ -31,7 +31,7 @@ pub(crate) const AUTH: Bucket = Bucket(9);
 pub(crate) const AUTH_USERS: Bucket = Bucket(10);
 /// Role name -> role.
 pub(crate) const AUTH_ROLES: Bucket = Bucket(11);
-/// First revision of an extent -> which of its records compaction has dropped; absent when none.
+/// First revision of an extent -> which of its records an earlier release has dropped; absent when none.
 pub(crate) const DROPPED: Bucket = Bucket(12);
 /// Lease id BE8 + revision of a long key's newest record -> nothing: the long keys attached to a lease.
 pub(crate) const LONG_LEASE_KEYS: Bucket = Bucket(13);

@@ -26,18 +26,17 @@ pub(super) const EXTENTS_BYTES: usize = 4 << 20;
 /// step.
 pub(super) const MAX_EXTENTS_BYTES: usize = 8 * EXTENTS_BYTES;
 
-/// Repacking and defragmentation pause while this many bytes of their extents are waiting and half of `dirty_bytes` is
-/// used. They would only fill the other half. At [`MAX_EXTENTS_BYTES`] they always pause, because new extents wait
-/// behind theirs.
+/// A defragmentation pauses while this many bytes of its extents are waiting and half of `dirty_bytes` is used. It would
+/// only fill the other half. At [`MAX_EXTENTS_BYTES`] it always pauses, because new extents wait behind its own.
 const MAX_WAITING_BYTES: usize = 4 * EXTENTS_BYTES;
 
-/// The dirty bytes that one slice of repacking may add: extents and the tree pages above them.
+/// The dirty bytes that one slice of defragmentation may add: extents and the tree pages above them.
 const SLICE_BYTES: u64 = 1 << 20;
 
 /// A margin of free space, or a quarter of it if that is less, because extents need contiguous pages.
 const FRAGMENTATION_MARGIN_BYTES: u64 = 8 << 20;
 
-/// Whether the next checkpoint still fits in the file's free space after one more slice of repacking.
+/// Whether the next checkpoint still fits in the file's free space after one more slice of defragmentation.
 fn has_space(backlog: CheckpointBacklog) -> bool {
     let margin = (backlog.room_bytes / 4).min(FRAGMENTATION_MARGIN_BYTES);
     backlog.dirty_bytes as u64 + SLICE_BYTES + margin <= backlog.room_bytes
@@ -46,7 +45,7 @@ fn has_space(backlog: CheckpointBacklog) -> bool {
 /// At full speed, a checkpoint starts to free at least this many bytes.
 const MIN_FREED_BYTES: u64 = 64 << 20;
 
-/// Whether a checkpoint frees twice what it writes. The next repacked extents then fill the freed pages, and a
+/// Whether a checkpoint frees twice what it writes. The next runs then fill the freed pages, and a
 /// defragmentation need not move them from the end of the file.
 pub(super) fn frees_much(backlog: CheckpointBacklog) -> bool {
     backlog.replaced_bytes / 2 >= backlog.dirty_bytes as u64 && backlog.replaced_bytes >= MIN_FREED_BYTES
@@ -61,11 +60,11 @@ pub(super) enum Urgency {
     Now,
 }
 
-/// Whether compaction or defragmentation has extents to repack.
+/// Whether a defragmentation has pages to move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Repacking {
+pub(super) enum Moves {
     Idle,
-    HasWork,
+    Waiting,
 }
 
 /// The backoff after a checkpoint runs out of space. It doubles with each further failure.
@@ -196,17 +195,17 @@ impl Schedule {
     }
 
     /// Whether an early write of extents should start.
-    pub(super) fn extents_are_due(&self, backlog: CheckpointBacklog, repacking: Repacking) -> bool {
-        // Repacking may be waiting for the free space that an early write reserves.
-        let is_awaited = repacking == Repacking::HasWork && backlog.whole_bytes > 0 && !has_space(backlog);
+    pub(super) fn extents_are_due(&self, backlog: CheckpointBacklog, moves: Moves) -> bool {
+        // A defragmentation may be waiting for the free space that an early write reserves.
+        let is_awaited = moves == Moves::Waiting && backlog.whole_bytes > 0 && !has_space(backlog);
         self.had_space() && (is_awaited || backlog.whole_bytes >= EXTENTS_BYTES)
     }
 
-    /// Whether repacking and defragmentation may continue. Both use new pages before they free old ones, and only a
-    /// checkpoint frees pages. On a full disk the next checkpoint must fit, or no space is ever freed again. So
-    /// repacking is limited by the free space in the file. Early writes of extents grow the file, so a first slice is
-    /// always allowed to produce some. If an early write runs out of space, a checkpoint comes first.
-    pub(super) fn may_repack(&self, backlog: CheckpointBacklog) -> bool {
+    /// Whether a defragmentation may continue. It uses new pages before it frees old ones, and only a checkpoint frees
+    /// pages. On a full disk the next checkpoint must fit, or no space is ever freed again. So it is limited by the free
+    /// space in the file. Early writes of extents grow the file, so a first slice is always allowed to produce some. If
+    /// an early write runs out of space, a checkpoint comes first.
+    pub(super) fn may_defragment(&self, backlog: CheckpointBacklog) -> bool {
         let is_half_full = backlog.dirty_bytes >= self.policy.dirty_bytes / 2;
         let max_waiting_bytes = if is_half_full { MAX_WAITING_BYTES } else { MAX_EXTENTS_BYTES };
         let would_fill_memory =
@@ -420,43 +419,46 @@ mod tests {
         let now = Instant::now();
         let mut schedule = Schedule::new(CheckpointPolicy::default(), now);
         let with = |whole_bytes| CheckpointBacklog { whole_bytes, ..backlog(whole_bytes, 1) };
-        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES - 1), Repacking::Idle));
-        assert!(schedule.extents_are_due(with(EXTENTS_BYTES), Repacking::Idle));
+        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES - 1), Moves::Idle));
+        assert!(schedule.extents_are_due(with(EXTENTS_BYTES), Moves::Idle));
         // Only a checkpoint can free space, so one is due immediately.
         let few = with(1);
         assert!(!schedule.is_due(now, few, Urgency::No));
         schedule.extents_found_no_space();
         assert!(schedule.is_due(now, few, Urgency::No));
-        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES), Repacking::Idle) && !schedule.may_repack(few));
+        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES), Moves::Idle) && !schedule.may_defragment(few));
         schedule.found_no_space(now);
-        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES), Repacking::Idle) && !schedule.may_repack(few));
+        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES), Moves::Idle) && !schedule.may_defragment(few));
         schedule.completed(now);
-        assert!(schedule.extents_are_due(with(EXTENTS_BYTES), Repacking::Idle) && schedule.may_repack(few));
+        assert!(schedule.extents_are_due(with(EXTENTS_BYTES), Moves::Idle) && schedule.may_defragment(few));
     }
 
     #[test]
-    fn pauses_repacking_while_it_cannot_free_space() {
+    fn pauses_a_defragmentation_while_it_cannot_free_space() {
         let now = Instant::now();
         let mut schedule = Schedule::new(CheckpointPolicy::default(), now);
         let half = schedule.policy().dirty_bytes / 2;
         let with = |dirty_bytes, whole_bytes| CheckpointBacklog { whole_bytes, ..backlog(dirty_bytes, 1) };
-        assert!(schedule.may_repack(with(half, MAX_WAITING_BYTES - 1)));
-        assert!(schedule.may_repack(with(half - 1, MAX_WAITING_BYTES)), "it continues even on a slow disk");
-        assert!(!schedule.may_repack(with(half, MAX_WAITING_BYTES)));
-        assert!(!schedule.may_repack(with(half - 1, MAX_EXTENTS_BYTES)));
+        assert!(schedule.may_defragment(with(half, MAX_WAITING_BYTES - 1)));
+        assert!(
+            schedule.may_defragment(with(half - 1, MAX_WAITING_BYTES)),
+            "it continues even on a slow disk"
+        );
+        assert!(!schedule.may_defragment(with(half, MAX_WAITING_BYTES)));
+        assert!(!schedule.may_defragment(with(half - 1, MAX_EXTENTS_BYTES)));
         schedule.new_extent_bytes = MAX_EXTENTS_BYTES;
-        assert!(schedule.may_repack(with(half, MAX_EXTENTS_BYTES)), "a fast writer does not stop it");
+        assert!(schedule.may_defragment(with(half, MAX_EXTENTS_BYTES)), "a fast writer does not stop it");
         schedule.begun(now);
-        assert!(!schedule.may_repack(with(0, 0)));
+        assert!(!schedule.may_defragment(with(0, 0)));
         schedule.completed(now);
-        assert!(schedule.may_repack(with(0, 0)));
+        assert!(schedule.may_defragment(with(0, 0)));
         schedule.begun(now);
         schedule.found_no_space(now);
-        assert!(!schedule.may_repack(with(0, 0)));
+        assert!(!schedule.may_defragment(with(0, 0)));
     }
 
     #[test]
-    fn limits_repacking_to_the_free_space_in_the_file() {
+    fn limits_a_defragmentation_to_the_free_space_in_the_file() {
         const MIB: u64 = 1 << 20;
         let schedule = Schedule::new(CheckpointPolicy::default(), Instant::now());
         let with = |dirty: u64, extents: u64, free: u64| CheckpointBacklog {
@@ -469,13 +471,16 @@ mod tests {
             [(0, 1, false), (2, 4, true), (3, 4, false), (51, 60, true), (52, 60, false)]
         {
             let backlog = with(dirty, 1, free);
-            assert_eq!(schedule.may_repack(backlog), fits, "{dirty} of {free} MiB");
-            // An early write reserves space only if repacking is waiting for it.
-            assert_eq!(schedule.extents_are_due(backlog, Repacking::HasWork), !fits, "{dirty} of {free} MiB");
-            assert!(!schedule.extents_are_due(backlog, Repacking::Idle));
+            assert_eq!(schedule.may_defragment(backlog), fits, "{dirty} of {free} MiB");
+            // An early write reserves space only if a defragmentation is waiting for it.
+            assert_eq!(schedule.extents_are_due(backlog, Moves::Waiting), !fits, "{dirty} of {free} MiB");
+            assert!(!schedule.extents_are_due(backlog, Moves::Idle));
         }
-        assert!(schedule.may_repack(with(9, 0, 0)), "without a first slice there would be nothing to write");
-        assert!(!schedule.extents_are_due(with(9, 0, 0), Repacking::HasWork));
+        assert!(
+            schedule.may_defragment(with(9, 0, 0)),
+            "without a first slice there would be nothing to write"
+        );
+        assert!(!schedule.extents_are_due(with(9, 0, 0), Moves::Waiting));
     }
 
     #[test]

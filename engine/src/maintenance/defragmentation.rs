@@ -9,7 +9,6 @@
 //! |---|---|---|
 //! | compaction | | waits until the obsolete records are dropped |
 //! | fold | | the sweep removes them from each partition of the base (`mvcc::base::rewrite`) |
-//! | repack | the extents that compaction has left sparse | all extents with a dropped record |
 //! | rewrite | | the background writer encodes all values by the current settings, with new dictionaries |
 //! | clean | | removes old bytes from the live pages (`btree::space::erasure`) |
 //! | move | pages from the end of the file into holes | the same |
@@ -24,15 +23,7 @@ use base::mutants::fault;
 use super::disk_space;
 use crate::btree::Defragment;
 use crate::error::Error;
-use crate::limits::PAGE_BYTES;
 use crate::mvcc::{OldDictionaries, ReadAhead, Removals, Store, SweepPurpose};
-
-/// A defragmentation that only shrinks repacks extents if more than this percentage is dropped. Compaction alone uses
-/// 50.
-const DEAD_PERCENT: u8 = 15;
-
-/// The bytes repacked between two checkpoints, the same limit as for moves. It bounds the temporary disk usage.
-const MAX_REPACKED_BYTES: usize = 256 << 20;
 
 /// The size of one read-ahead: enough for a few tenths of a second of slices.
 pub const READ_AHEAD_BYTES: usize = 16 << 20;
@@ -50,15 +41,16 @@ pub(crate) struct Defragmentation {
     pub(super) is_incomplete: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 enum Stage {
+    /// The first stage of a defragmentation that only shrinks.
+    #[default]
+    Shrink,
     /// The first stage of an erasing defragmentation.
     Begin,
     /// Waits for the compaction at this revision.
     Compaction(i64),
     Fold,
-    /// Repacking, with the bytes repacked since the last checkpoint.
-    Repack(usize),
     Rewrite,
     /// After the checkpoint that frees the extents from before the rewrite.
     Rewritten,
@@ -71,12 +63,6 @@ enum Stage {
     Zero,
 }
 
-impl Default for Stage {
-    fn default() -> Stage {
-        Stage::Repack(0)
-    }
-}
-
 impl Defragmentation {
     pub(super) fn erasing() -> Defragmentation {
         Defragmentation { stage: Stage::Begin, ..Defragmentation::default() }
@@ -87,7 +73,7 @@ impl Defragmentation {
         self.erased.is_none_or(|erased| erased == store.removals())
     }
 
-    /// Whether a slice has work. The caller also checks `Schedule::may_repack`.
+    /// Whether a slice has work. The caller also checks `Schedule::may_defragment`.
     pub(crate) fn wants_slice(&self, store: &Store) -> bool {
         if self.needs_checkpoint {
             return false;
@@ -97,7 +83,7 @@ impl Defragmentation {
             return true;
         }
         let is_blocked = match self.stage {
-            Stage::Begin | Stage::Repack(_) | Stage::Rewritten | Stage::Cleaned => false,
+            Stage::Shrink | Stage::Begin | Stage::Rewritten | Stage::Cleaned => false,
             Stage::Compaction(revision) => {
                 !store.has_dropped_records_up_to(revision) && !store.is_sweep_stuck(SweepPurpose::Rotation)
             }
@@ -130,29 +116,21 @@ impl Defragmentation {
         }
     }
 
-    fn dead_percent(&self) -> u8 {
-        fault!(ErasureFault::KeepsDroppedRecords, return DEAD_PERCENT);
-        if self.erased.is_some() { 0 } else { DEAD_PERCENT }
-    }
-
     pub(crate) fn wants_checkpoint(&self) -> bool {
         self.needs_checkpoint
     }
 
     pub(crate) fn checkpoint_completed(&mut self) {
         self.needs_checkpoint = false;
-        if let Stage::Repack(packed) = &mut self.stage {
-            *packed = 0;
-        }
     }
 
-    /// Repacks, cleans or moves about `pages` pages. Then publishes, so that the next checkpoint includes the changes.
+    /// Cleans or moves about `pages` pages. Then publishes, so that the next checkpoint includes the changes.
     pub(crate) fn slice(&mut self, store: &mut Store, pages: usize) -> Result<Defragment, Error> {
         if self.has_lost_its_store(store) {
             *self = Defragmentation { only_erases: self.only_erases, ..Defragmentation::erasing() };
         }
 
-        let copies_live_data = self.erased.is_some() && matches!(self.stage, Stage::Repack(_) | Stage::Clean);
+        let copies_live_data = self.erased.is_some() && matches!(self.stage, Stage::Clean);
         let max_pages = if copies_live_data { disk_space::max_copied_pages(store) } else { usize::MAX };
         let next = if max_pages == 0 {
             Defragment::NeedsCheckpoint
@@ -174,25 +152,14 @@ impl Defragmentation {
                 self.erased = Some(store.removals());
                 (Stage::Compaction(store.compact_revision()), More)
             }
-            Stage::Compaction(revision) if store.has_base() => {
+            Stage::Compaction(revision) => {
                 self.is_incomplete |= !store.has_dropped_records_up_to(revision);
                 store.begin_erasing_base();
                 (Stage::Fold, More)
             }
-            Stage::Compaction(_) | Stage::Fold => {
+            Stage::Fold => {
                 self.is_incomplete |= !store.end_erasing_base();
-                store.restart_repacking();
-                (Stage::Repack(0), More)
-            }
-            Stage::Repack(packed) => {
-                let bytes = pages * PAGE_BYTES;
-                if store.repack_slice(self.dead_percent(), bytes)?.done {
-                    (self.after_repacking(store)?, More)
-                } else {
-                    let packed = packed + bytes;
-                    let next = if packed >= MAX_REPACKED_BYTES { NeedsCheckpoint } else { More };
-                    (Stage::Repack(packed), next)
-                }
+                (self.after_folding(store)?, More)
             }
             Stage::Rewrite => (Stage::Rewritten, NeedsCheckpoint),
             Stage::Rewritten => (self.after_rewrite(store)?, More),
@@ -201,7 +168,7 @@ impl Defragmentation {
                 next => (Stage::Clean, next),
             },
             Stage::Cleaned if self.only_erases => (Stage::Moved, More),
-            Stage::Cleaned => (begin_moving(store), More),
+            Stage::Shrink | Stage::Cleaned => (begin_moving(store), More),
             Stage::Move => match store.defragment_slice(pages)? {
                 Done if self.erased.is_some() => (Stage::Moved, More),
                 next => (Stage::Move, next),
@@ -223,10 +190,7 @@ impl Defragmentation {
         Ok(next)
     }
 
-    fn after_repacking(&self, store: &mut Store) -> Result<Stage, Error> {
-        if self.erased.is_none() {
-            return Ok(begin_moving(store));
-        }
+    fn after_folding(&self, store: &mut Store) -> Result<Stage, Error> {
         fault!(ErasureFault::KeepsDictionaries, return Ok(begin_cleaning(store)));
         if self.only_erases && !store.state.compressed {
             return Ok(begin_cleaning(store));

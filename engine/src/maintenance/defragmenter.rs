@@ -272,7 +272,7 @@ impl Defragmenter {
         }
     }
 
-    /// Repacks or moves about `pages` pages. Returns whether another slice can run now, and the result if the
+    /// Cleans or moves about `pages` pages. Returns whether another slice can run now, and the result if the
     /// defragmentation has ended.
     pub(super) fn slice(
         &mut self,

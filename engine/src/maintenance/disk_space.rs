@@ -11,8 +11,6 @@ use crate::mvcc::{ExtentWrite, Store};
 /// The time between two attempts to grow a file that found no space.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-const SMALL_ROOM_PAGES: usize = 256;
-
 /// Schedules the background writes that only grow the file.
 #[derive(Debug)]
 pub(super) struct GrowthSchedule {
@@ -108,16 +106,6 @@ pub(super) fn needs_checkpoint(store: &Store) -> bool {
     store.tree.replaced_bytes() > store.tree.bytes_to_write()
 }
 
-/// Whether compaction must wait for the file to grow, or else for a checkpoint, before it changes more pages.
-pub(super) fn pauses_compaction(store: &Store) -> bool {
-    let tree = &store.tree;
-    match (tree.disk_state(), tree.reserve_bytes()) {
-        (DiskState::Available, 0) => false,
-        (DiskState::Available, reserve) => tree.bytes_to_write() + reserve / 2 > tree.free_bytes(),
-        (DiskState::Low | DiskState::Full, _) => is_filling_up(store),
-    }
-}
-
 /// The most pages for a slice that copies live data, so that the next checkpoint still fits. It is 0 if that checkpoint
 /// must come first.
 pub(super) fn max_copied_pages(store: &Store) -> usize {
@@ -129,12 +117,4 @@ pub(super) fn max_copied_pages(store: &Store) -> usize {
     }
     let pages = store.tree.deletion_room_pages() / 4;
     usize::try_from(pages).unwrap_or(usize::MAX).max(1)
-}
-
-/// The most records for a slice of compaction. Each may change another leaf, and the next checkpoint must still fit.
-pub(super) fn max_compaction_records(store: &Store) -> usize {
-    let room = usize::try_from(store.tree.deletion_room_pages()).unwrap_or(usize::MAX);
-    // The smallest reserves have no margin for the branches and merges of a tree with long keys.
-    let pages_per_record = if store.tree.reserves_for_any_key() && room < SMALL_ROOM_PAGES { 8 } else { 2 };
-    if room == 0 || store.tree.reserve_bytes() == 0 { usize::MAX } else { room.div_ceil(pages_per_record) }
 }

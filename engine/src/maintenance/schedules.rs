@@ -150,8 +150,7 @@ impl Schedules {
 
     /// Whether writes that add data must wait for the next step of the sweep.
     pub fn is_sweep_behind(&self, store: &Store) -> bool {
-        // A snapshot without a base may have replaced the store.
-        store.has_base() && self.sweep.is_behind(store)
+        self.sweep.is_behind(store)
     }
 
     /// The rate of background writes in bytes per second: [`CheckpointPolicy::rate`], or more if new records need that.

@@ -5,10 +5,9 @@
 //! maintenance gets a quarter of the thread, and neither it nor the requests starve. The kinds of slices run
 //! round-robin, and each kind adapts its size to the measured time.
 //!
-//! The sizes are bounded, because one unit can cost a hundred times as much as another: records in one extent or in a
-//! thousand, a page that is skipped or one that is copied. Even with the most expensive units, the largest slice takes
-//! only a few milliseconds. Only a full slice can raise the size, because one that ran out of work does not show how
-//! much fits.
+//! The sizes are bounded, because one unit can cost a hundred times as much as another: a page that is skipped or one
+//! that is copied. Even with the most expensive units, the largest slice takes only a few milliseconds. Only a full slice
+//! can raise the size, because one that ran out of work does not show how much fits.
 
 use std::time::{Duration, Instant};
 
@@ -29,18 +28,15 @@ pub(super) const IDLE_AFTER: Duration = Duration::from_millis(2);
 pub enum SliceKind {
     /// Swapping references from memory to the file after a checkpoint.
     Swap,
-    /// Dropping the obsolete records of a compaction.
-    Compact,
-    /// Repacking extents and moving pages to the front of the file.
+    /// Moving pages to the front of the file, or cleaning them.
     Defragment,
     /// Returning memory to the OS.
     Release,
 }
 
-const KINDS: [SliceKind; 4] =
-    [SliceKind::Swap, SliceKind::Compact, SliceKind::Defragment, SliceKind::Release];
+const KINDS: [SliceKind; 3] = [SliceKind::Swap, SliceKind::Defragment, SliceKind::Release];
 
-/// The sizes of a slice: in records for compaction, otherwise in pages.
+/// The sizes of a slice, in pages.
 struct SizeBounds {
     min: usize,
     initial: usize,
@@ -50,7 +46,6 @@ struct SizeBounds {
 fn bounds(kind: SliceKind) -> SizeBounds {
     match kind {
         SliceKind::Swap => SizeBounds { min: 16, initial: 128, max: 2048 },
-        SliceKind::Compact => SizeBounds { min: 16, initial: 64, max: 1024 },
         SliceKind::Defragment => SizeBounds { min: 16, initial: 32, max: 256 },
         // A release has no size.
         SliceKind::Release => SizeBounds { min: 1, initial: 1, max: 1 },
@@ -214,12 +209,12 @@ mod tests {
     fn only_full_slices_raise_the_size_up_to_a_bound() {
         let now = Instant::now();
         let mut slices = SliceScheduler::new(now);
-        let before = slices.size(SliceKind::Compact);
-        // A hundred small compactions, each of one slice that was not full.
+        let before = slices.size(SliceKind::Swap);
+        // A hundred small swaps, each of one slice that was not full.
         for _ in 0..100 {
-            slices.took(SliceKind::Compact, Duration::from_micros(10), BUSY_BUDGET, false);
+            slices.took(SliceKind::Swap, Duration::from_micros(10), BUSY_BUDGET, false);
         }
-        assert_eq!(slices.size(SliceKind::Compact), before);
+        assert_eq!(slices.size(SliceKind::Swap), before);
         // Even after very cheap units, a slice of units at 3 us stays within a few milliseconds.
         for kind in KINDS {
             for _ in 0..100 {
@@ -228,8 +223,8 @@ mod tests {
             assert!(slices.size(kind) <= 2048, "{kind:?}: {}", slices.size(kind));
         }
         // After one slow slice, the next one fits the budget.
-        let expensive = Duration::from_micros(3) * slices.size(SliceKind::Compact) as u32;
-        slices.took(SliceKind::Compact, expensive, BUSY_BUDGET, true);
-        assert!(Duration::from_micros(3) * slices.size(SliceKind::Compact) as u32 <= BUSY_BUDGET);
+        let expensive = Duration::from_micros(3) * slices.size(SliceKind::Swap) as u32;
+        slices.took(SliceKind::Swap, expensive, BUSY_BUDGET, true);
+        assert!(Duration::from_micros(3) * slices.size(SliceKind::Swap) as u32 <= BUSY_BUDGET);
     }
 }

@@ -261,5 +261,5 @@ fn max_lag_bytes(store: &Store) -> u64 {
 
 /// The bytes that the fold of an average partition reads and writes.
 fn fold_cost(store: &Store) -> u64 {
-    (2 * store.state.base.map_or(0, |base| base.data_bytes) / store.count_partitions().max(1)).max(1)
+    (2 * store.state.base.data_bytes / store.count_partitions()).max(1)
 }

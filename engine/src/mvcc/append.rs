@@ -120,7 +120,7 @@ impl Store {
         let needs_single_page = record.is_tombstone() && self.tree.is_short_of_runs();
         let length = if needs_single_page { Length::Shortest } else { Length::Normal };
         // A record that the base will keep gets an extent of its own.
-        let is_kept = self.has_base() && bytes >= KEPT_RECORD_BYTES;
+        let is_kept = bytes >= KEPT_RECORD_BYTES;
         if is_kept || !self.appender.accepts(revision, bytes, length) || self.appender.has_kept_record {
             self.close_tail()?;
             self.appender.tail = Some(self.open_tail(revision, bytes, length, is_kept)?);
@@ -135,7 +135,7 @@ impl Store {
     /// The checksum of the record that was just appended, if the sweep will copy it.
     #[inline]
     fn checksum_of_appended(&self, location: Location) -> Option<u32> {
-        if !self.has_base() || location.len as usize >= KEPT_RECORD_BYTES {
+        if location.len as usize >= KEPT_RECORD_BYTES {
             return None;
         }
         Some(crc32fast::hash(self.tree.open_value()?.front.get(location.in_records())?))
@@ -224,7 +224,7 @@ impl Store {
         let records = extent.encoded_records().to_vec();
         let directory = extent.encoded_directory().to_vec();
         fault!(EngineFault::ContinuedAsAppended, let weight = AS_APPENDED);
-        self.extent_changed(first);
+        self.compressor.extent_changed(first);
         // The old records keep their offsets, so the extent keeps its weight.
         self.tree.open_at(first.to_key(), TAIL_PAGES as u32, EXTENT_HEADER_BYTES, weight)?;
         self.tree.extend_open([&records], &directory)?;

@@ -73,9 +73,7 @@ impl Store {
     }
 
     fn puts_may_wait_for_base(&self) -> bool {
-        self.state.base.is_some_and(|base| base.data_bytes > 0)
-            && !self.sweep.puts_blindly
-            && self.contents().is_cold()
+        self.state.base.data_bytes > 0 && !self.sweep.puts_blindly && self.contents().is_cold()
     }
 
     /// Reads the missing pages of these keys in both layers.

@@ -6,7 +6,6 @@ use super::{KeyRange, Store};
 use crate::btree::Room;
 use crate::error::Error;
 use crate::limits::{MAX_VALUE_BYTES, PAGE_BYTES};
-use crate::schema;
 
 /// At least what the record of a deletion and its extent add to the key.
 const RECORD_OVERHEAD_BYTES: u64 = 256;
@@ -25,6 +24,11 @@ impl LongestKeys {
         LongestKeys { pages: pages.min(record_run_pages(MAX_VALUE_BYTES as u64)), count }
     }
 
+    /// A key is in a record, so the longest extent of a store is a bound.
+    pub(crate) fn within_extent(extent_bytes: u64) -> LongestKeys {
+        LongestKeys::new(record_run_pages(extent_bytes.saturating_sub(RECORD_OVERHEAD_BYTES)), 0)
+    }
+
     /// `change` is 1 for a new key, 0 for one that may have existed, and -1 for a deleted one.
     fn count(&mut self, key_bytes: u64, change: i64) {
         let pages = record_run_pages(key_bytes);
@@ -40,41 +44,21 @@ impl LongestKeys {
 /// The part of the reserve for the deletion of any one key.
 impl Store {
     /// From now on, the reserve holds the deletion of any one key, however long that is and however small the store.
-    pub fn reserve_for_any_key(&mut self) -> Result<(), Error> {
-        self.tree.reserve_mut().longest_key_pages = Some(self.longest_keys()?.pages);
-        Ok(())
+    pub fn reserve_for_any_key(&mut self) {
+        self.tree.reserve_mut().longest_key_pages = Some(self.longest_keys().pages);
     }
 
-    /// A store without a base does not remember them. But a key is in a record, so its longest extent is a bound.
-    pub(super) fn longest_keys(&mut self) -> Result<LongestKeys, Error> {
-        if let Some(known) = self.known_longest_keys() {
-            return Ok(known);
-        }
-        let mut longest = 0;
-        let mut cursor = self.contents().cursor(schema::REVISIONS);
-        let mut found = self.state.long_keys && cursor.first()?;
-        while found {
-            longest = longest.max(cursor.value_len() as u64);
-            found = cursor.next()?;
-        }
-        drop(cursor);
-        let bound = LongestKeys::new(record_run_pages(longest.saturating_sub(RECORD_OVERHEAD_BYTES)), 0);
-        Ok(*self.sweep.longest_keys.insert(bound))
-    }
-
-    fn known_longest_keys(&self) -> Option<LongestKeys> {
-        self.sweep.longest_keys.or(self.state.base.map(|base| base.longest_keys))
+    fn longest_keys(&self) -> LongestKeys {
+        self.sweep.longest_keys.unwrap_or(self.state.base.longest_keys)
     }
 
     /// See [`LongestKeys::count`].
     #[cold]
     pub(super) fn count_long_key(&mut self, key_bytes: u64, change: i64) {
-        let Some(mut longest) = self.known_longest_keys() else { return };
+        let mut longest = self.longest_keys();
         longest.count(key_bytes, change);
         self.sweep.longest_keys = Some(longest);
-        if let Some(base) = &mut self.state.base {
-            base.longest_keys = longest;
-        }
+        self.state.base.longest_keys = longest;
     }
 
     #[cold]
@@ -89,7 +73,7 @@ impl Store {
         if !self.reserves_for_long_keys() {
             return Ok(());
         }
-        let mut longest = self.longest_keys()?;
+        let mut longest = self.longest_keys();
         if longest.pages > 0 && longest.count == 0 {
             longest = LongestKeys::default();
             let all = KeyRange::all();
@@ -257,10 +241,9 @@ mod tests {
                 _ = write.delete(key).unwrap()
             }
             write.finish().unwrap();
-            store.known_longest_keys().map(|longest| (longest.pages, longest.count)).unwrap()
+            (store.longest_keys().pages, store.longest_keys().count)
         };
         let mut store = open();
-        store.add_base().unwrap();
         assert_eq!(change(&mut store, &[1; 5000], true), (2, 1));
         assert_eq!([2, 3, 3].map(|byte| change(&mut store, &[byte; 10_000], true)), [(3, 1), (3, 2), (3, 2)]);
         assert_eq!(change(&mut store, &[2; 10_000], false), (3, 1));
@@ -268,11 +251,11 @@ mod tests {
         drop(store);
 
         let mut store = open();
-        store.reserve_for_any_key().unwrap();
-        assert_eq!(store.known_longest_keys(), Some(LongestKeys::new(3, 1)));
+        store.reserve_for_any_key();
+        assert_eq!(store.longest_keys(), LongestKeys::new(3, 1));
         assert_eq!(change(&mut store, &[3; 10_000], false), (3, 0));
         store.tree.keep_reserve();
         store.reduce_reserve().unwrap();
-        assert_eq!(store.known_longest_keys(), Some(LongestKeys::new(2, 1)));
+        assert_eq!(store.longest_keys(), LongestKeys::new(2, 1));
     }
 }

@@ -13,7 +13,6 @@ use super::exclusive_write::ExclusiveWrite;
 use super::inconsistencies::{inconsistent, malformed_extent};
 use super::layout::state::State;
 use super::read::contents::Contents;
-use super::read::data_bytes::count_history_bytes;
 use super::read::records;
 use super::read::view::{Reader, View};
 use super::reporter::Reporter;
@@ -43,7 +42,7 @@ pub struct Sizes {
     pub file_bytes: u64,
     /// Bytes of the file that are in use.
     pub in_use_bytes: u64,
-    /// Bytes in use, minus the records that compaction has dropped.
+    /// Bytes in use, minus the records that an earlier release has dropped.
     pub live_bytes: u64,
     /// See [`Store::unswept_bytes`].
     pub unswept_bytes: u64,
@@ -81,8 +80,6 @@ pub struct Store {
     /// The position of the last completed checkpoint.
     pub(super) durable: WritePosition,
     pub(super) opened_revision: i64,
-    /// The revision at which [`Store::repack_slice`] resumes.
-    pub(super) repack_at: Revision,
     pub(crate) sweep: Sweep,
     pub(super) compressor: Compressor,
     pub(super) cores: CoreCount,
@@ -93,7 +90,8 @@ pub struct Store {
 
 impl Store {
     /// Opens the newest durable state, or creates an empty store in an empty file. Reads the meta page and
-    /// no keys.
+    /// no keys, unless the store is of a release that had no base. Such a release refuses the file after the next
+    /// checkpoint.
     pub fn open(file: Arc<dyn File>, options: Options) -> Result<Store, Error> {
         Store::of_tree(Tree::open(file, options)?)
     }
@@ -104,11 +102,8 @@ impl Store {
     }
 
     fn of_tree(mut tree: Tree) -> Result<Store, Error> {
-        let mut state = State::decode(tree.meta())?;
-        // Older releases store zero here.
-        if state.history_bytes == 0 && state.base.is_none() {
-            state.history_bytes = count_history_bytes(&tree, &state)?;
-        }
+        let state = State::decode(tree.meta())?;
+        let needs_upgrade = State::needs_upgrade(tree.meta());
 
         // The next write would otherwise get a revision that a stored record already has.
         let newest = newest_revision(&tree)?;
@@ -126,7 +121,7 @@ impl Store {
         });
 
         let reader = Reader::new(View::new(tree.publish(), state));
-        Ok(Store {
+        let mut store = Store {
             tree,
             state,
             writes: WriteState::default(),
@@ -138,12 +133,16 @@ impl Store {
             published: state,
             durable: WritePosition::new(state.applied, Appended::default()),
             opened_revision: state.revision,
-            repack_at: Revision::default(),
             sweep: Sweep::default(),
             compressor: Compressor::default(),
             cores: CoreCount::detected(),
             retained: Retained::default(),
-        })
+        };
+        if needs_upgrade {
+            store.upgrade()?;
+            store.publish();
+        }
+        Ok(store)
     }
 
     /// The handle through which readers get the newest published view.
@@ -229,7 +228,6 @@ impl Store {
 
     /// Sets a key of a system bucket.
     pub fn system_put(&mut self, bucket: SystemBucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        self.state.users |= bucket.is_about_users();
         self.reporter.notify(StoreEvent::System(bucket, key, Some(value)));
         self.tree.put(bucket.bucket(), key, value, Weight::Live)
     }

@@ -39,10 +39,6 @@ impl SystemBucket {
         SystemBucket::AuthRoles,
     ];
 
-    pub(crate) fn is_about_users(self) -> bool {
-        matches!(self, SystemBucket::Auth | SystemBucket::AuthUsers | SystemBucket::AuthRoles)
-    }
-
     pub(crate) fn bucket(self) -> Bucket {
         match self {
             SystemBucket::Meta => schema::META,

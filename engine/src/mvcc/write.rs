@@ -22,7 +22,7 @@ use std::ops::RangeInclusive;
 use base::mutants::fault;
 use bytes::Bytes;
 
-use super::base::{BaseState, Numbers, copied_key_bytes};
+use super::base::{Numbers, copied_key_bytes};
 use super::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};
 use super::layout::head::{BaseLink, StoredHead};
 use super::layout::long_keys::is_long;
@@ -318,30 +318,30 @@ impl<'s> Write<'s> {
         let mut record = NewRecord::new(&links, &head, key, value);
         if previous.link.is_blind {
             record.mark_as_blind();
-            store.base_mut().last_blind_put = revision.main;
+            store.state.base.last_blind_put = revision.main;
             if store.exclusive.is_none() {
                 store.reporter.note_inexact_change();
             }
         }
         next.location = store.append_record(revision, &record)?;
         store.compressor.note_record(revision, value);
-        if let (Some(stored), Some(base @ BaseState { history_from: 0, .. })) =
-            (stored, &mut store.state.base)
+        let base = &mut store.state.base;
+        if base.history_from == 0
+            && let Some(stored) = stored
         {
             base.replaced_bytes = base.replaced_bytes.saturating_add(stored.location.len.into());
         }
         if is_long(key) {
             let existed = previous.head.is_some() || previous.link.is_blind;
             store.count_long_key(key.len() as u64, i64::from(!is_deletion) - i64::from(existed));
-            if let Some(base) = &mut store.state.base {
-                let bytes_of =
-                    |of: &StoredHead| copied_key_bytes(key, of.deleted, of.head.lease, of.location.len);
-                base.copied_key_bytes = base
-                    .copied_key_bytes
-                    .saturating_add(bytes_of(&next))
-                    .saturating_sub(stored.as_ref().map_or(0, bytes_of));
-                store.tree.reserve_mut().copied_key_bytes = base.copied_key_bytes;
-            }
+            let base = &mut store.state.base;
+            let bytes_of =
+                |of: &StoredHead| copied_key_bytes(key, of.deleted, of.head.lease, of.location.len);
+            base.copied_key_bytes = base
+                .copied_key_bytes
+                .saturating_add(bytes_of(&next))
+                .saturating_sub(stored.as_ref().map_or(0, bytes_of));
+            store.tree.reserve_mut().copied_key_bytes = base.copied_key_bytes;
         }
 
         next.link = previous.link;
@@ -443,7 +443,7 @@ impl Store {
     ) -> Result<Previous, Error> {
         let link = stored.as_ref().map_or(BaseLink::default(), |stored| stored.link);
         let mut previous = Previous { head: existing(&stored), stored, link };
-        let has_entries = self.state.base.as_ref().is_some_and(|base| base.data_bytes > 0);
+        let has_entries = self.state.base.data_bytes > 0;
         if (link.is_blind && !may_be_blind) || (previous.stored.is_none() && has_entries) {
             self.look_into_base(key, &mut previous, may_be_blind)?;
         }
@@ -464,8 +464,8 @@ impl Store {
                 (Some(exact.head), is_in_base)
             }
             None => {
-                let base = self.state.base.as_ref().filter(|_| previous.stored.is_none());
-                let head = match base.and_then(|base| self.sweep.base_heads.get(key, base)) {
+                let prepared = self.sweep.base_heads.get(key, &self.state.base);
+                let head = match prepared.filter(|_| previous.stored.is_none()) {
                     Some(head) => head,
                     None => contents.base_state(key, Numbers::Exact)?.map(|found| found.head),
                 };

@@ -49,6 +49,8 @@ fn assert_equal(view: &View, model: &Model) {
 }
 
 struct Script {
+    /// Exclusive writes also have ascending puts, and any put may be blind.
+    has_loads: bool,
     rng: ChaCha8Rng,
     disk: Disk,
     store: Store,
@@ -79,7 +81,7 @@ fn change(rng: &mut ChaCha8Rng, write: &mut Write<'_>, model: &mut Model) -> Res
     let value = value(rng);
     let lease = rng.random_range(0..3);
     // Only a partition without leases has blind puts.
-    let lease = if write.store().has_base() && number >= 200 { 0 } else { lease };
+    let lease = if number >= 200 { 0 } else { lease };
     write.put(&key, &value, lease)?;
     put(model, key, value, lease);
     Ok(())
@@ -104,7 +106,14 @@ impl Script {
         let compression = Compression { min_batch_bytes: 20_000, ..Compression::except([""; 0]) };
         store.set_compression(seed.is_multiple_of(2).then_some(compression));
         store.defer_changes();
-        Script { rng: ChaCha8Rng::seed_from_u64(seed), disk, store, model: Model::new(), held: Vec::new() }
+        Script {
+            has_loads: false,
+            rng: ChaCha8Rng::seed_from_u64(seed),
+            disk,
+            store,
+            model: Model::new(),
+            held: Vec::new(),
+        }
     }
 
     /// Holds a view, and checks and drops a random one if there are many.
@@ -125,12 +134,12 @@ impl Script {
         }
         self.store.publish();
         // Only the history has the numbers of blind puts.
-        assert!(!self.store.discard_incomplete_changes() || self.store.has_base());
+        assert!(!self.store.discard_incomplete_changes() || self.has_loads);
         drop(self.store.take_changes());
         self.hold(self.store.reader().view(), &self.model.clone());
 
         if self.rng.random_bool(0.3) && self.store.compact(self.store.revision()).is_ok() {
-            let slices = if self.store.has_base() { self.rng.random_range(1..100) } else { 1 };
+            let slices = self.rng.random_range(1..100);
             (0..slices).for_each(|_| _ = self.store.compact_slice(100).unwrap());
             self.store.publish();
         }
@@ -145,8 +154,8 @@ impl Script {
         let mut model = self.model.clone();
         self.store.begin_exclusive();
         let mut has_space = true;
-        for _ in 0..self.rng.random_range(1..if self.store.has_base() { 40 } else { 400 }) {
-            if self.store.has_base() && self.rng.random_bool(0.2) {
+        for _ in 0..self.rng.random_range(1..if self.has_loads { 40 } else { 400 }) {
+            if self.has_loads && self.rng.random_bool(0.2) {
                 load(&mut self.rng, &mut self.store, &mut model);
             } else {
                 self.store.write_exclusive(|write| change(&mut self.rng, write, &mut model)).unwrap();
@@ -295,7 +304,7 @@ fn direct_loads_match_the_model_and_leak_no_page() {
     for seed in test_size::seeds(0..sized(6, 60)) {
         let mut script = Script::new(seed);
         let wide = BaseShape { partition_bytes: 40 << 10, partition_entries: 128, ..BaseShape::TINY };
-        script.store.add_base().unwrap();
+        script.has_loads = true;
         script.store.set_base_shape(if seed % 3 == 1 { BaseShape::TINY } else { wide });
         script.store.set_blind_puts(seed % 4 < 3);
         script.store.set_direct_loads(Some(if seed % 5 == 4 { 20_000 } else { 0 }));

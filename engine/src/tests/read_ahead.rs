@@ -52,7 +52,6 @@ fn history(file: &Arc<dyn File>) {
         store.publish();
         checkpoint(&mut store);
     }
-    store.add_base().unwrap();
     store.set_base_shape(BaseShape::TINY);
     store.compact(store.revision()).unwrap();
     while !store.compact_slice(50).unwrap().done {}

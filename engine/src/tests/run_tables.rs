@@ -1,4 +1,4 @@
-//! Reads through the table of runs, while the store appends, repacks, frees and moves extents.
+//! Reads through the table of runs, while the store appends, frees and moves extents.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -112,14 +112,14 @@ fn a_table_stays_in_use_without_a_few_retired_runs() {
     let loaded = put_each(&mut store, &mut (0..2000), 1);
     assert_contents(&store.reader().view(), &loaded);
 
-    // Compaction repacks the first extents, and the later puts reuse their pages.
+    // The sweep frees the first extents, and the later puts reuse their pages.
     let is_listed = |store: &Store, main: i64| {
         let view = store.reader().view();
         view.txn().run_table().unwrap().floor(Revision::new(main, 0).to_number()).is_some()
     };
     assert!(is_listed(&store, 2));
-    put_each(&mut store, &mut (0..100).filter(|number| number % 10 != 0), 2);
-    compact(&mut store);
+    store.compact(100).unwrap();
+    while !store.compact_slice(1000).unwrap().done {}
     checkpoint(&mut store);
     let changed = put_each(&mut store, &mut (2000..2200), 3);
     assert!(!is_listed(&store, 2) && is_listed(&store, 1000));

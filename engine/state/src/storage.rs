@@ -181,8 +181,7 @@ pub struct Stored<'d> {
     pub applied: Position,
     /// The data up to this revision came from a restore, and is not in the log.
     restored: Option<i64>,
-    /// What the log and the database compress; by default nothing. The caller must call
-    /// [`DataDir::raise_format_for`] before it writes to either.
+    /// What the log and the database compress; by default nothing.
     pub compression: Compression,
     /// How the caller will use the log: see [`LogOpener::begin_with`].
     pub log_access: wal::Access,
@@ -260,7 +259,7 @@ impl<'d> Stored<'d> {
             .map_err(StorageError::Log)
     }
 
-    /// Opens the database, or creates it.
+    /// Opens the database, or creates it. The caller must call [`DataDir::raise_format`] before the first checkpoint.
     pub fn open_database(self, mut opener: LogOpener) -> Result<(Store, LogOpener), StorageError> {
         // Opening a database without a state writes to it, which must not happen beside a corrupt log.
         if self.applied.index == 0 {

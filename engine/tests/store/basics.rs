@@ -192,11 +192,8 @@ fn compaction_hides_at_once_and_drops_in_slices() {
     let before = view(&mut store);
     assert_eq!(before.check(4), Err(RevisionError::Compacted { compact_revision: 5 }));
     let hash = before.hash_kv(0).unwrap();
-    let mut removed = 0;
-    while store.compaction_pending() {
-        removed += store.compact_slice(1).unwrap().removed;
-    }
-    assert_eq!(removed, 3);
+    assert_eq!(before.changes(0).count(), 6);
+    while !store.compact_slice(1).unwrap().done {}
     let after = view(&mut store);
     assert_eq!(after.hash_kv(0).unwrap(), hash);
     assert_eq!([5, 6, 7].map(|at| value(&after, "k", at)), [Some("5".into()), Some("6".into()), None]);
@@ -210,11 +207,11 @@ fn a_tombstone_at_the_compact_revision_stays_until_the_next() {
     put(&mut store, "k", "1", 0);
     delete(&mut store, "k");
     store.compact(3).unwrap();
-    assert_eq!(store.compact_slice(100).unwrap().removed, 1);
+    while !store.compact_slice(100).unwrap().done {}
     assert_eq!(view(&mut store).changes(0).count(), 1);
     put(&mut store, "other", "1", 0);
     store.compact(4).unwrap();
-    assert_eq!(store.compact_slice(100).unwrap().removed, 1);
+    while !store.compact_slice(100).unwrap().done {}
     assert_eq!(view(&mut store).changes(0).count(), 1);
 }
 
@@ -302,5 +299,8 @@ fn a_hash_walk_continues_in_newer_views() {
     store.compact(15).unwrap();
     let mut overtaken = walk;
     assert_eq!(view(&mut store).hash_slice(&mut overtaken, 2).unwrap(), HashProgress::Overtaken);
-    assert_eq!(view(&mut store).hash_slice(&mut held, 100).unwrap(), HashProgress::Done(at_compaction));
+    assert_eq!(
+        view(&mut store).hash_slice(&mut held, usize::MAX).unwrap(),
+        HashProgress::Done(at_compaction)
+    );
 }

@@ -101,7 +101,6 @@ fn a_get_from_the_base_reads_at_most_two_pages_and_a_short_range_little_more() {
     let mut store = database.open(SETUPS[0]);
     // One rotation takes the whole history, and so leaves no deltas.
     store.set_process_memory(1 << 30);
-    store.add_base().unwrap();
     put(&mut store, 0..1);
     store.compact(store.revision()).unwrap();
     while !store.compact_slice(1000).unwrap().done {}
@@ -131,7 +130,6 @@ fn a_range_of_long_values_in_the_base_needs_few_requests() {
     let database = Database::new(0..0);
     let mut store = database.open(SETUPS[0]);
     store.set_process_memory(1 << 30);
-    store.add_base().unwrap();
     let mut write = store.begin();
     (0..4000).for_each(|number| _ = write.put(&key(number), &value(number).repeat(7), 0).unwrap());
     write.finish().unwrap();
@@ -204,7 +202,6 @@ fn the_leaves_and_runs_of_a_batch_of_writes_are_read_before_it() {
     check_that_batches_are_loaded(&database);
 
     let mut store = database.open(SETUPS[0]);
-    store.add_base().unwrap();
     put(&mut store, 0..1);
     store.compact(store.revision()).unwrap();
     while !store.compact_slice(1000).unwrap().done {}

@@ -236,7 +236,6 @@ mod long {
                     .finish_read_ahead(ahead.read(&store.reader().view(), engine::READ_AHEAD_BYTES).unwrap());
             }
         };
-        store.add_base().unwrap();
         store.compact(store.revision()).unwrap();
         while !store.compact_slice(100).unwrap().done {}
         store.checkpoint_now().unwrap();

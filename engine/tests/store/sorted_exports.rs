@@ -1,4 +1,4 @@
-//! A store with a sorted base has the hashes, exports and sizes of a twin without one, at every position of the sweep.
+//! At every position of the sweep, a store has the hashes, exports and sizes of a twin that is never swept.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ fn finish_compaction(store: &mut Store) {
 }
 
 struct Twins {
-    /// Its compactions finish at once.
+    /// It has only the young layer, with exact numbers and plain values.
     plain: Store,
     sorted: Store,
     rng: ChaCha8Rng,
@@ -46,7 +46,7 @@ struct Twins {
 }
 
 impl Twins {
-    /// `sorted` has no base yet. Only a file with a path has temporary files.
+    /// Only a file with a path has temporary files.
     fn new(seed: u64) -> Twins {
         println!("seed {seed}");
         let dir = tempfile::tempdir().unwrap();
@@ -66,12 +66,6 @@ impl Twins {
         Twins { plain: open(in_memory()), sorted, rng: ChaCha8Rng::seed_from_u64(seed), _dir: dir }
     }
 
-    fn with_base(seed: u64) -> Twins {
-        let mut twins = Twins::new(seed);
-        twins.sorted.add_base().unwrap();
-        twins
-    }
-
     fn write(&mut self, writes: usize) {
         let rng = &mut self.rng;
         for _ in 0..writes {
@@ -85,7 +79,7 @@ impl Twins {
                 }
                 changes.push((key, rng.random_bool(0.85).then_some(value)));
             }
-            self.sorted.set_blind_puts(self.sorted.has_base() && rng.random_bool(0.7));
+            self.sorted.set_blind_puts(rng.random_bool(0.7));
             for store in [&mut self.plain, &mut self.sorted] {
                 let mut write = store.begin();
                 for (key, value) in &changes {
@@ -107,7 +101,6 @@ impl Twins {
 
     fn compact(&mut self, revision: i64) {
         self.plain.compact(revision).unwrap();
-        finish_compaction(&mut self.plain);
         self.sorted.compact(revision).unwrap();
     }
 
@@ -198,7 +191,7 @@ fn assert_same_records_of_heads_and_changes(sorted: &View, plain: &View) {
 #[test]
 fn hashes_exports_and_sizes_do_not_depend_on_the_sweep() {
     for seed in test_size::seeds(0..6) {
-        let mut twins = Twins::with_base(seed);
+        let mut twins = Twins::new(seed);
         for round in 0..5 {
             twins.begin_round();
             for steps in [0, 7, 20, 200].into_iter().take(if round == 2 { 2 } else { 4 }) {
@@ -229,8 +222,6 @@ fn a_hash_continues_in_later_views_while_the_sweep_moves_its_records() {
             let first = view(&mut twins.sorted);
             let mut walk = first.hash_begin(0).unwrap();
             assert_eq!(first.hash_slice(&mut walk, 20).unwrap(), HashProgress::More);
-            // In the first round the store gets its base during the walk.
-            twins.sorted.add_base().unwrap();
             assert_eq!(twins.finish_walk(&mut walk), expected);
 
             // The hash of a compaction, whose older part follows while that compaction is swept.
@@ -249,7 +240,7 @@ fn a_hash_continues_in_later_views_while_the_sweep_moves_its_records() {
 
 #[test]
 fn a_hash_of_changes_that_were_swept_is_overtaken() {
-    let mut twins = Twins::with_base(0);
+    let mut twins = Twins::new(0);
     twins.write(50);
     let at = twins.sorted.revision();
     let mut walk = view(&mut twins.sorted).contents().hash_begin_changes(at).unwrap();
@@ -260,7 +251,7 @@ fn a_hash_of_changes_that_were_swept_is_overtaken() {
 
 #[test]
 fn the_record_of_a_bumped_revision_keeps_its_place_among_the_old_keys() {
-    let mut twins = Twins::with_base(2);
+    let mut twins = Twins::new(2);
     twins.write(100);
     let bumped = twins.plain.revision() + 1000;
     twins.plain.bump_revision(bumped).unwrap();
@@ -276,7 +267,7 @@ fn the_record_of_a_bumped_revision_keeps_its_place_among_the_old_keys() {
 
 #[test]
 fn keys_of_a_direct_load_are_exported_although_they_have_no_records() {
-    let mut twins = Twins::with_base(3);
+    let mut twins = Twins::new(3);
     twins.begin_round();
     twins.sorted.checkpoint_now().unwrap();
     twins.sorted.set_direct_loads(Some(0));
@@ -290,7 +281,6 @@ fn keys_of_a_direct_load_are_exported_although_they_have_no_records() {
     let revision = write.finish().unwrap().revision;
     assert_eq!(twins.sorted.commit_exclusive(Applied::default()).unwrap(), revision);
     twins.plain.compact(revision).unwrap();
-    finish_compaction(&mut twins.plain);
     assert_eq!(twins.sorted.contents().oldest_change(), revision + 1);
 
     twins.write(20);
@@ -301,7 +291,7 @@ fn keys_of_a_direct_load_are_exported_although_they_have_no_records() {
 
 #[test]
 fn an_export_restores_an_equal_store() {
-    let mut twins = Twins::with_base(4);
+    let mut twins = Twins::new(4);
     for steps in [200, 10, 0] {
         twins.begin_round();
         twins.sweep(steps);
@@ -323,7 +313,7 @@ fn an_export_restores_an_equal_store() {
 #[test]
 fn a_copy_of_the_stored_form_continues_the_sweep() {
     for seed in test_size::seeds(0..2) {
-        let mut twins = Twins::with_base(seed);
+        let mut twins = Twins::new(seed);
         for steps in [200, 200, 15, 200] {
             twins.begin_round();
             twins.sweep(steps);

@@ -66,7 +66,7 @@ fn records_of_any_size_take_little_more_than_their_bytes() {
 }
 
 #[test]
-fn compaction_and_repacking_leave_little_more_than_the_live_bytes() {
+fn compactions_leave_little_more_than_the_live_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = store(&dir);
     let mut rng = ChaCha8Rng::seed_from_u64(2);
@@ -78,16 +78,9 @@ fn compaction_and_repacking_leave_little_more_than_the_live_bytes() {
             store.compact_slice(500).unwrap();
             store.publish();
         }
-        let Sizes { in_use_bytes, live_bytes, .. } = checkpoint_twice(&mut store);
-        // No extent is more than half empty, unless it has lost records since the sweep.
-        assert!(in_use_bytes < live_bytes * 22 / 10, "round {round}: {in_use_bytes} for {live_bytes}");
+        // Keys, values, 50 bytes of overhead each, partly filled pages, and the replaced entries under a delta.
+        let Sizes { in_use_bytes, .. } = checkpoint_twice(&mut store);
+        assert!(in_use_bytes < keys as u64 * 380 * 14 / 10, "round {round}: {in_use_bytes} for {keys} keys");
     }
-    while !store.repack_slice(10, 100_000).unwrap().done {
-        store.publish();
-    }
-    let Sizes { in_use_bytes, live_bytes, .. } = checkpoint_twice(&mut store);
-    assert!(in_use_bytes * 10 < live_bytes * 13, "{in_use_bytes} for {live_bytes}");
-    // The live bytes are plausible: keys, values, 50 bytes of overhead each, and partly filled pages.
-    assert!(live_bytes < keys as u64 * 380 * 14 / 10, "{live_bytes} for {keys} keys of 300 bytes");
     assert_eq!(store.reader().view().audit().unwrap(), [""; 0]);
 }

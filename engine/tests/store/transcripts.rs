@@ -75,7 +75,7 @@ impl Session {
             "slice" => {
                 let slice = self.store().compact_slice(number(0)? as usize).unwrap();
                 self.store().publish();
-                writeln!(out, "removed {}, done {}", slice.removed, slice.done).unwrap();
+                writeln!(out, "done {}", slice.done).unwrap();
             }
             "hash" => {
                 let hash = self.store().reader().view().hash_kv(number(0)?).unwrap();

@@ -64,8 +64,6 @@ pub(crate) struct Handles {
     /// The result of this member's last auto-compaction. Apply sets it, and the compaction task takes it.
     pub(crate) compaction_result: Arc<Mutex<Option<ProposalResult>>>,
     pub(crate) defragments: Arc<DefragmentRequests>,
-    /// Every member has this release, so the next step of maintenance gives the store a sorted base.
-    pub(crate) wants_base: Arc<AtomicBool>,
     pub(crate) sizes: Arc<StoreSizes>,
     /// Apply reports added data to it, but never rejects a request because of it.
     pub(crate) quota: Arc<Quota>,
@@ -120,7 +118,6 @@ impl Handles {
             hashes: Arc::default(),
             compaction_result: Arc::default(),
             defragments: Arc::new(DefragmentRequests::new(completions.clone())),
-            wants_base: Arc::default(),
             library_clock: Arc::default(),
             sizes,
             quota: Arc::new(quota),

@@ -67,7 +67,7 @@ pub(crate) struct Applier {
     published_revision: i64,
     published_compaction: i64,
     was_sweeping: bool,
-    /// Its format is raised before the store gets a sorted base. A simulation has none.
+    /// A simulation has none.
     data_dir: Option<Arc<DataDir>>,
     failed: Cell<bool>,
     /// Must be the last field, so that [`Handles::fail_stop`] is dropped after everything that reads the database.
@@ -508,12 +508,6 @@ impl Snapshots for Applier {
     fn install_snapshot(&mut self, snapshot: Snapshot<Received>) {
         if self.failed.get() {
             return;
-        }
-        // The sender may have learned sooner that every member has this release.
-        if snapshot.state.store.has_base()
-            && let Err(error) = self.raise_format_for_base()
-        {
-            return self.fail(&error);
         }
         if let Err(error) = self.machine.install_snapshot(snapshot) {
             return self.fail(&error);

@@ -122,7 +122,6 @@ impl Fixture {
         let maintainer = handles.start_maintainer(options).unwrap();
         let sink = sink(&store, events.clone());
         let mut machine = Applier::open(store, &handles, maintainer, sink).unwrap();
-        machine.add_base().unwrap();
         let at = machine.last_applied();
         machine.leadership_changed(Leadership { leader: 0x3e, term: at.term + 1, is_leader: true });
         let at = Position { index: at.index + 1, term: at.term + 1 };

@@ -102,7 +102,6 @@ impl Running {
         let cores = CoreCount::new(test_support::cores()).unwrap();
         store.set_cores(cores);
         store.set_compression(setup.compression);
-        store.add_base().unwrap();
         let reader = store.reader();
         let peer_urls = vec!["http://localhost:2380".to_string()];
         let id = member_id(&peer_urls, "etcd-cluster", None);

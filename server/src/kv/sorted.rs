@@ -70,7 +70,7 @@ impl<'v> Row<'v> {
         Ok(())
     }
 
-    /// Like [`Row::read`], for a row that has only its head, and its key if the store has a sorted base.
+    /// Like [`Row::read`], for a row that has only its head and its key.
     fn read_by_head(&mut self, view: Contents<'v>) -> Result<(), engine::Error> {
         let record = view.record_of_head(&self.key, &self.head)?;
         match record.plain() {
@@ -182,8 +182,8 @@ impl<'r, 'v> Collector<'r, 'v> {
             return Ok(true);
         }
 
-        // A sorted base finds a record only by its key.
-        let kept = if reads_late && view.has_base() { Projection::Key } else { projection };
+        // The base finds a record only by its key.
+        let kept = if reads_late { Projection::Key } else { projection };
         let key = if kept == Projection::Key { item.key.to_vec() } else { Vec::new() };
         let mut row = Row { key, head: item.head, record: &[], value: &[], compressed: None };
         let sorts_by_value = request.sort_target == SortTarget::Value as i32;

@@ -187,7 +187,7 @@ pub(super) fn assemble(
                 .reject_duplicate(&handles.members, &config.name)
                 .with_context(|| format!("cannot start on {}", config.storage.data_dir.display()))
         };
-        let opener = prepare_replay(opener, &data_dir, &config.storage.compression, reject_duplicate)?;
+        let opener = prepare_replay(opener, &data_dir, reject_duplicate)?;
         let mut log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
         let changes = log
             .membership_changes(machine.last_applied().index)
@@ -204,15 +204,8 @@ pub(super) fn assemble(
             "--replica cannot be combined with a witness: this member is one of its two voters"
         );
         // The driver writes to the log.
-        data_dir.raise_format_for(&config.storage.compression)?;
+        data_dir.raise_format()?;
         data_dir.forget_stop()?;
-        // Other members wait until their peers have this release (`tasks/versions.rs`).
-        let members = handles.members.get();
-        let ids = members.members.iter().map(|record| record.id);
-        let ids = BTreeSet::from_iter(ids.chain(changes.iter().map(|logged| logged.change.member_id)));
-        if ids.into_iter().eq([identity.member_id]) {
-            machine.add_base()?;
-        }
         if let Some(filter) = compression {
             log.compress(filter);
         }

@@ -181,7 +181,6 @@ fn lock_directory(
 pub(super) fn prepare_replay(
     opener: LogOpener,
     data_dir: &DataDir,
-    compression: &Compression,
     reject_duplicate: impl FnOnce() -> Result<()>,
 ) -> Result<LogOpener> {
     if !opener.is_long() {
@@ -189,7 +188,7 @@ pub(super) fn prepare_replay(
     }
     reject_duplicate()?;
     let opener = opener.verify().map_err(|error| add_paths(error, data_dir))?;
-    data_dir.raise_format_for(compression)?;
+    data_dir.raise_format()?;
     Ok(opener)
 }
 

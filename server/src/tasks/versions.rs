@@ -1,9 +1,7 @@
-//! The leader polls the members' versions, sets the cluster version, and ends a completed downgrade. Each
-//! member gives its store a sorted base once a poll shows that all have this release: until then it can go back.
+//! The leader polls the members' versions, sets the cluster version, and ends a completed downgrade.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::membershippb::{ClusterVersionSetRequest, DowngradeInfoSetRequest};
@@ -127,16 +125,6 @@ async fn reported_versions(member: &Member, peer_kinds: &PeerKinds) -> Vec<Optio
     let is_optional = |id| membership.member(id).is_some_and(|peer| peer.is_learner && !peer.name.is_empty());
     let silent = responses.extract_if(.., |(id, response)| response.is_none() && is_optional(*id));
     let remembered: Vec<_> = silent.filter_map(|(id, _)| peer_kinds.version(id)).map(Some).collect();
-    // A new member knows the cluster only once it has applied its own addition, and a founder only once it has applied
-    // those of all founders, which precede the first version.
-    let has_responded = |id| is_optional(id) || responses.iter().any(|(peer, _)| *peer == id);
-    if membership.member(member.member_id()).is_some()
-        && membership.version().is_some()
-        && membership.others(member.member_id()).all(|peer| has_responded(peer.id))
-        && responses.iter().all(|(_, response)| response.as_ref().is_some_and(knows_base))
-    {
-        request_base(member);
-    }
     // A new cluster polls often, and its members are still starting.
     let warns = member.status.is_leader() && member.members().get().version() > Some(Version::PROVISIONAL);
     let of_peers = responses.into_iter().map(|(id, response)| {
@@ -157,19 +145,4 @@ async fn reported_versions(member: &Member, peer_kinds: &PeerKinds) -> Vec<Optio
         Some(version)
     });
     of_peers.chain(remembered).chain([Version::parse(&options.version)]).collect()
-}
-
-/// The first release with a sorted base.
-const BASE_RELEASE: &str = "0.7";
-
-/// Reads a response to `GET /version`. False for etcd.
-fn knows_base(response: &peers::Response) -> bool {
-    response.header(GRAVEN_HEADER).and_then(Version::parse) >= Version::parse(BASE_RELEASE)
-}
-
-fn request_base(member: &Member) {
-    if !member.reader().view().contents().has_base() {
-        member.handles.wants_base.store(true, Ordering::Relaxed);
-        member.writes.proposer.request_maintenance();
-    }
 }

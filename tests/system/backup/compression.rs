@@ -80,8 +80,7 @@ mod long {
             restore.arg("--bump-revision=0");
             let make = |data: &Path| {
                 succeeds(restore.arg("--data-dir").arg(data));
-                let format = if compresses { "format 3" } else { "format 2" };
-                assert_eq!(inspect(data), (format.to_owned(), [!compresses, true, true]));
+                assert_eq!(inspect(data), ("format 6".to_owned(), [!compresses, true, true]));
                 Ok(())
             };
             let restored = Server::start_prepared(server_binary(), &SMALL, make).unwrap();

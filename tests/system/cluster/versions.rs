@@ -194,51 +194,19 @@ fn format_of(member: &Member) -> Result<String> {
 }
 
 #[tokio::test]
-async fn a_sole_member_has_the_format_of_the_sorted_base_when_it_serves() -> Result<()> {
-    let cluster = Plan::of(1).flags(&["--compression=false"]).start().await?;
-    assert_eq!(format_of(&cluster[0])?, "format 6");
-    Ok(())
-}
-
-#[tokio::test]
-async fn members_get_a_sorted_base_only_when_all_have_this_release() -> Result<()> {
-    let mut cluster = Plan::of(3).prepare()?;
+async fn a_member_raises_an_earlier_format_without_waiting_for_its_peers() -> Result<()> {
+    let mut cluster = Plan::of(3).flags(&["--compression=false"]).prepare()?;
     for n in [0, 1] {
         cluster[n].start()?;
     }
     cluster[0].ready().await?;
+    assert_eq!(format_of(&cluster[0])?, "format 6");
 
-    // The third member is silent, then has the previous release, and then is etcd. It states no version of etcd, so
-    // the others poll often.
-    let third = Arc::new(Mutex::new((Some("0.6.0"), 0)));
-    let cluster_id = cluster[0].client().status().await?.header.context("no header")?.cluster_id;
-    let socket = TcpListener::bind(cluster[2].peer_url().trim_start_matches("http://"))?.into();
-    let listener = Listener { socket, serves: Protocols::HTTP, security: Security::Plain };
-    let (client, stated) = (peers::Client::start(DialOptions::default())?, Arc::clone(&third));
-    let pages = PageServer::start(&client, vec![listener], move |path| {
-        if path != "/version" {
-            return HttpResponse::not_found();
-        }
-        let (release, polls) = &mut *stated.lock().unwrap();
-        *polls += 1;
-        let mut page = HttpResponse::json("{}".to_owned());
-        page.headers.push(("X-Etcd-Cluster-ID", format!("{cluster_id:x}")));
-        page.headers.extend(release.map(|release| ("X-Graven-Version", release.to_owned())));
-        page
-    });
-    for release in [Some("0.6.0"), None] {
-        *third.lock().unwrap() = (release, 0);
-        until("several polls", async || Ok(third.lock().unwrap().1 >= 6)).await?;
-        assert_eq!([format_of(&cluster[0])?, format_of(&cluster[1])?], ["format 3"; 2], "beside {release:?}");
-    }
-    drop(pages);
-    drop(client);
-
-    cluster.start().await?;
-    for member in cluster.iter() {
-        member.logs("the database gets a sorted base").await?;
-        assert_eq!(format_of(member)?, "format 6");
-    }
+    cluster[0].terminate().await?;
+    fs::write(cluster[0].data_dir().join("member/GRAVEN"), "graven data directory\nformat 2\n")?;
+    cluster[0].start()?;
+    cluster[0].ready().await?;
+    assert_eq!(format_of(&cluster[0])?, "format 6");
     Ok(())
 }
 

@@ -26,10 +26,6 @@ async fn add_learner(cluster: &mut Cluster) -> Result<i64> {
     cluster.start().await?;
     cluster.join(server_binary(), Role::Learner).await?;
     cluster.put("key", "kept").await?;
-    // The learner follows a voter that has a sorted base. etcd has no marker.
-    if let Ok(format) = format_of(&cluster[0]) {
-        until("the learner has the voter's format", async || Ok(format_of(&cluster[1])? == format)).await?;
-    }
     cluster.converged().await
 }
 

@@ -103,6 +103,7 @@ impl DataDir {
 #[derive(Debug)]
 pub(crate) struct ExclusiveDataDir {
     pub(crate) database: PathBuf,
+    markers: Vec<PathBuf>,
     _locks: Vec<File>,
 }
 
@@ -129,7 +130,17 @@ impl ExclusiveDataDir {
         };
         files::check_marker(marker).map_err(|error| format!("the marker of {dir}: {error}"))?;
         locks.extend(lock_outside(path, None, timeout, EXCLUSIVE)?);
-        Ok(ExclusiveDataDir { database: files::database(path), _locks: locks })
+        Ok(ExclusiveDataDir { database: files::database(path), markers: files::markers(path), _locks: locks })
+    }
+
+    /// Call it before the database is written, which earlier releases then cannot read.
+    pub(crate) fn raise_format(&self) -> Result<(), String> {
+        for marker in &self.markers {
+            let file = File::options().read(true).write(true).open(marker);
+            file.and_then(|file| files::raise_marker(&files::OsDisk, &file))
+                .map_err(|error| path_error(marker, &error))?;
+        }
+        Ok(())
     }
 }
 

@@ -68,8 +68,6 @@ pub(super) struct Committer {
     opened_at: u64,
     /// Whether the opening could wait for the lock, so that other processes probably wait now.
     takes_turns: bool,
-    /// See [`Settings::base_shape`].
-    adds_base: bool,
     /// Since a write last found room. A long view must not delay the other writers at each refusal.
     pauses_for_views: u32,
     /// See [`Settings::unkept_write_bytes`].
@@ -291,7 +289,6 @@ impl Committer {
             takes_turns: options.takes_turns(),
             pauses_for_views: 0,
             unkept_write_bytes: options.unkept_write_bytes(),
-            adds_base: options.base_shape.is_some(),
             is_log_corrupt: false,
             types_epoch: new_epoch(),
         })

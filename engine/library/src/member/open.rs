@@ -105,7 +105,7 @@ fn open_here(dir: &Path, options: &Settings) -> Result<(Member, Option<Tasks>), 
     // The replay may write a checkpoint, so the pins of the readers are found first.
     let sharing = share_with_readers(&mut store, &paths, &data_dir, options)?;
     if !is_read_only {
-        store.reserve_for_any_key().map_err(|error| paths.of_engine(error))?;
+        store.reserve_for_any_key();
     }
     // The file stays as short as closing has left it, until the first write.
     store.defer_reserve();
@@ -297,9 +297,8 @@ fn open_files(paths: &Paths, data_dir: &DataDir, options: &Settings) -> Result<O
     store.set_grow_bytes(SMALL_GROWTH_BYTES);
     store.set_cores(options.core_count());
     store.set_process_memory((options.read_memory)());
-    if let Some(shape) = options.base_shape.filter(|_| !is_read_only) {
-        store.add_base_if_room().map_err(|error| paths.of_engine(error))?;
-        store.set_base_shape(shape);
+    if !is_read_only {
+        store.set_base_shape(options.base_shape);
         if options.forces_blind_puts { store.set_blind_puts(true) } else { store.allow_blind_puts() }
     }
     let settings = store.write_settings_mut();
@@ -413,7 +412,7 @@ fn replay(config: &entries::Config, mut opener: LogOpener, machine: &mut Machine
     // The replay of a long log writes checkpoints, so the log is verified and the format is raised first.
     if opener.is_long() {
         opener = opener.verify().map_err(failed)?;
-        data_dir.raise_format_for_base().map_err(|error| directory::error(paths, error))?;
+        data_dir.raise_format().map_err(|error| directory::error(paths, error))?;
     }
     let log = opener.replay(machine);
     let log = machine.checked(log)?;
@@ -425,7 +424,7 @@ fn replay(config: &entries::Config, mut opener: LogOpener, machine: &mut Machine
     reject_corrupt(&shared)?;
 
     // The rest of the replay may write a checkpoint.
-    data_dir.raise_format_for_base().map_err(|error| directory::error(paths, error))?;
+    data_dir.raise_format().map_err(|error| directory::error(paths, error))?;
     data_dir.forget_stop().map_err(|error| directory::error(paths, error))?;
     let log = log.apply_as_sole_member(config, machine);
     machine.checked(log)

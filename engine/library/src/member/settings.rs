@@ -72,8 +72,8 @@ pub struct Settings {
     pub buffer_bytes: Option<usize>,
     /// The history that watchers and feeds may hold.
     pub max_held_bytes: u64,
-    /// The sizes in the sorted base. With `None` a store gets no base, as in earlier releases.
-    pub base_shape: Option<engine::BaseShape>,
+    /// The sizes in the sorted base.
+    pub base_shape: engine::BaseShape,
     /// Whether puts are blind also in a store that fits into the memory.
     pub forces_blind_puts: bool,
     /// Whether checkpoints keep the log in proportion to the data.
@@ -136,7 +136,7 @@ impl Settings {
             wal_dir: None,
             compression: Compression::default().only_in_large_store(),
             max_held_bytes: crate::MAX_HELD_BYTES,
-            base_shape: Some(engine::BaseShape::default()),
+            base_shape: engine::BaseShape::default(),
             forces_blind_puts: false,
             limits_files: true,
             auto_defragment: true,

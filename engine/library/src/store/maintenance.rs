@@ -137,11 +137,10 @@ fn write(member: &Member, file: &File) -> Result<Revision, snapshot::Error> {
     if let Some(mode) = member.file_mode {
         file.set_permissions(fs::Permissions::from_mode(mode))?;
     }
-    // Waiting for the compaction is no alternative: it cannot run in a read-only store, and may pause on a full disk.
     let view = member.reader().view();
     let deadlines = member.save_deadlines(&view)?;
     let writer = if member.compactor.names_history() {
-        SnapshotWriter::without_compacted(view, deadlines)?
+        SnapshotWriter::with_deadlines(view, deadlines)?
     } else {
         SnapshotWriter::without_history(view, deadlines)?
     };

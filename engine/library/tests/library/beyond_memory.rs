@@ -217,10 +217,12 @@ mod long {
             store.write(&batch).unwrap();
         };
         let (dir, old) = (memory_dir(), Disk::default());
-        let options = on(&old).retention(Retention::All).member_options(|member| member.base_shape = None);
+        let options = on(&old).retention(Retention::All);
         let store = options.open(&dir).unwrap();
         (0..12).for_each(|step| write(&store, step));
         store.close().unwrap();
+        let database = engine::Store::open(Arc::new(old.database()), engine::Options::default()).unwrap();
+        database.close_as_earlier_release(0).unwrap();
 
         let before = old.power_cut(0).image();
         let disk = Disk::recording(before.clone());

@@ -191,7 +191,7 @@ fn a_snapshot_is_the_same_at_every_point_of_a_compaction() {
     let mut store = engine::Store::open(file, engine::Options::default()).unwrap();
     let save = |store: &mut engine::Store| {
         store.publish();
-        let writer = snapshot::SnapshotWriter::without_compacted(store.reader().view(), Vec::new()).unwrap();
+        let writer = snapshot::SnapshotWriter::with_deadlines(store.reader().view(), Vec::new()).unwrap();
         writer.write(Vec::new()).unwrap()
     };
     for round in 0..3 {
@@ -205,8 +205,8 @@ fn a_snapshot_is_the_same_at_every_point_of_a_compaction() {
         }
         store.compact(store.revision() - round).unwrap();
         let first = save(&mut store);
-        let as_stored = snapshot::SnapshotWriter::for_client(store.reader().view(), || true).unwrap();
-        assert!(has_secret(&as_stored.write(Vec::new()).unwrap()) && !has_secret(&first));
+        let is_stored = store.contents().changes(0).any(|change| has_secret(change.unwrap().record));
+        assert!(is_stored && !has_secret(&first));
         while store.compaction_pending() {
             store.compact_slice(8).unwrap();
             assert!(save(&mut store) == first, "round {round}");

@@ -42,7 +42,7 @@ pub(crate) fn options_on(disk: &Disk) -> Options {
 
 /// Lets a short load meet deltas and folds of the sorted base.
 pub(crate) fn with_tiny_base(options: Options) -> Options {
-    options.member_options(|member| member.base_shape = Some(engine::BaseShape::TINY))
+    options.member_options(|member| member.base_shape = engine::BaseShape::TINY)
 }
 
 /// What a writer has been told, and one thing that it is about to do.

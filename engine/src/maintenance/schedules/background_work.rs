@@ -5,9 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::{Progress, Schedules};
 use crate::error::Error;
-use crate::maintenance::checkpoint_schedule::{
-    EXTENTS_BYTES, MAX_EXTENTS_BYTES, Repacking, Urgency, frees_much,
-};
+use crate::maintenance::checkpoint_schedule::{EXTENTS_BYTES, MAX_EXTENTS_BYTES, Moves, Urgency, frees_much};
 use crate::maintenance::writer::Written;
 use crate::maintenance::{READ_AHEAD_BYTES, disk_space};
 use crate::mvcc::{
@@ -72,7 +70,7 @@ impl Schedules {
     /// The next step of the sweep, if one is due and fewer than `max_steps` are running. Call it until it has none.
     pub fn begin_sweep(&mut self, store: &mut Store, max_steps: usize) -> Result<Option<SweepStep>, Error> {
         // On a small disk, new runs would take the space without which a backup must end. But no write waits for a backup.
-        if !store.has_base() || (store.tree.is_space_kept_for_view() && !self.is_sweep_behind(store)) {
+        if store.tree.is_space_kept_for_view() && !self.is_sweep_behind(store) {
             return Ok(None);
         }
         let is_for_erasure = self.defragmenter.awaits_sweep() && !store.sweep.is_erasure_paused;
@@ -210,9 +208,9 @@ impl Schedules {
         backlog: CheckpointBacklog,
         now: Instant,
     ) -> Option<ExtentWrite> {
-        let is_repacking = store.compaction_is_repacking() || self.wants_to_defragment(store, now);
-        let repacking = if is_repacking { Repacking::HasWork } else { Repacking::Idle };
-        let are_extents_due = self.checkpoints.extents_are_due(backlog, repacking)
+        let is_moving = self.wants_to_defragment(store, now);
+        let moves = if is_moving { Moves::Waiting } else { Moves::Idle };
+        let are_extents_due = self.checkpoints.extents_are_due(backlog, moves)
             || (store.is_compression_due() && self.checkpoints.had_space());
         let wanted_bytes =
             if self.is_full_speed { MAX_EXTENTS_BYTES } else { self.checkpoints.new_extent_bytes };
@@ -221,9 +219,9 @@ impl Schedules {
             return Some(write);
         }
 
-        // The extents may be waiting for compression, but repacking needs the space that their write reserves.
-        if is_repacking
-            && self.checkpoints.extents_are_due(store.checkpoint_backlog(), repacking)
+        // The extents may be waiting for compression, but a defragmentation needs the space that their write reserves.
+        if is_moving
+            && self.checkpoints.extents_are_due(store.checkpoint_backlog(), moves)
             && let Some(write) = store.begin_extents_as_they_are(bytes)
         {
             return Some(write);

@@ -1,4 +1,5 @@
-//! The part of a step that runs on the owner's thread: slices of the swap, compaction, defragmentation and release.
+//! The part of a step that runs on the owner's thread: removing swept extents, and slices of the swap,
+//! defragmentation and release.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use crate::maintenance::checkpoint_policy::MemoryPressure;
 use crate::maintenance::defragmenter::{DefragmentFinished, DefragmentStarted};
 use crate::maintenance::disk_space;
 use crate::maintenance::slices::SliceKind;
-use crate::mvcc::{Slice, Store};
+use crate::mvcc::Store;
 
 /// The most swept extents that one step deletes.
 const REMOVED_EXTENTS: usize = 64;
@@ -18,8 +19,8 @@ const REMOVED_EXTENTS: usize = 64;
 pub struct Slices {
     /// The slices in order; at most one of each kind.
     pub timed: Vec<TimedSlice>,
-    /// The slice of compaction.
-    pub compacted: Option<Slice>,
+    /// Set if swept extents were removed: how long the step had worked by then.
+    pub compacted: Option<Duration>,
     /// Set if a defragmentation started.
     pub defragmenting: Option<DefragmentStarted>,
     /// Set if a defragmentation ended.
@@ -63,20 +64,18 @@ impl Schedules {
         let mut done = Slices { defragmenting: self.defragmenter.poll(store, now), ..Slices::default() };
         self.defragmenter.pace_erasure(store, now);
         store.tree.set_prefers_short_file(self.defragmenter.is_shrinking());
-        if store.has_base() {
-            self.sweep.observe(store, now)?;
-            store.reserve_for_fold()?;
-            store.sweep.shortage.is_overfull = self.checkpoints.is_out_of_space();
-            let awaits_checkpoint = disk_space::is_filling_up(store) && !self.checkpoints.is_out_of_space();
-            if !holds_compaction && !awaits_checkpoint {
-                self.remove_swept_extents(store, now, &mut done)?;
-            }
+        self.sweep.observe(store, now)?;
+        store.reserve_for_fold()?;
+        store.sweep.shortage.is_overfull = self.checkpoints.is_out_of_space();
+        let awaits_checkpoint = disk_space::is_filling_up(store) && !self.checkpoints.is_out_of_space();
+        if !holds_compaction && !awaits_checkpoint {
+            self.remove_swept_extents(store, now, clock, &mut done)?;
         }
         self.observe_load(store, now);
 
         let load = self.checkpoints.policy().load(store.checkpoint_backlog().dirty_bytes);
         if let Some(budget) = self.slices.budget(now, load >= MemoryPressure::Urgent) {
-            self.run_each_kind(store, now, budget, holds_compaction, clock, &mut done)?;
+            self.run_each_kind(store, now, budget, clock, &mut done)?;
         }
         if self.is_erasing {
             done.again |= store.tree.reclaim_pages();
@@ -95,6 +94,7 @@ impl Schedules {
         &mut self,
         store: &mut Store,
         now: Instant,
+        clock: &mut dyn FnMut() -> Instant,
         done: &mut Slices,
     ) -> Result<(), Error> {
         if !store.compaction_pending() {
@@ -109,7 +109,7 @@ impl Schedules {
         if store.state != before {
             self.record(Progress::Some);
             self.checkpoints.retry_now(now);
-            done.compacted = Some(Slice { removed: 0, done: !store.compaction_pending() });
+            done.compacted = Some(clock().saturating_duration_since(now));
         }
         Ok(())
     }
@@ -120,14 +120,12 @@ impl Schedules {
         store: &mut Store,
         begun: Instant,
         budget: Duration,
-        holds_compaction: bool,
         clock: &mut dyn FnMut() -> Instant,
         done: &mut Slices,
     ) -> Result<(), Error> {
         let mut now = begun;
         for kind in self.slices.order() {
-            let is_held = kind == SliceKind::Compact && holds_compaction;
-            if !self.is_wanted(kind, store, now) || is_held {
+            if !self.is_wanted(kind, store, now) {
                 continue;
             }
             if now.saturating_duration_since(begun) >= budget {
@@ -149,22 +147,10 @@ impl Schedules {
     fn is_wanted(&self, kind: SliceKind, store: &Store, now: Instant) -> bool {
         match kind {
             SliceKind::Swap => self.is_swapping,
-            SliceKind::Compact => self.may_compact(store),
-            SliceKind::Defragment => self.may_repack(store) && self.wants_to_defragment(store, now),
+            SliceKind::Defragment => self.may_defragment(store) && self.wants_to_defragment(store, now),
             // Under load, free memory is needed again before the next checkpoint.
             SliceKind::Release => self.has_memory_to_release || self.slices.is_idle(now),
         }
-    }
-
-    fn may_compact(&self, store: &Store) -> bool {
-        if !store.compaction_pending() || store.has_base() {
-            return false;
-        }
-        if store.compaction_is_repacking() && !self.may_repack(store) {
-            return false;
-        }
-        // If the checkpoint does not fit, only compaction can make it smaller.
-        self.checkpoints.is_out_of_space() || !disk_space::pauses_compaction(store)
     }
 
     /// At full speed a compaction goes first, because a defragmentation would copy records that it is about to drop.
@@ -173,10 +159,10 @@ impl Schedules {
         !waits_for_compaction && self.defragmenter.wants_slice(store, now)
     }
 
-    fn may_repack(&self, store: &Store) -> bool {
+    fn may_defragment(&self, store: &Store) -> bool {
         // On a small disk, copies would take the space without which a backup must end.
         !self.is_swapping
-            && self.checkpoints.may_repack(store.checkpoint_backlog())
+            && self.checkpoints.may_defragment(store.checkpoint_backlog())
             && !store.tree.is_space_kept_for_view()
     }
 
@@ -191,18 +177,6 @@ impl Schedules {
         let size = self.slices.size(kind);
         match kind {
             SliceKind::Swap => self.swap(store),
-            SliceKind::Compact => {
-                let slice = store.compact_slice(size.min(disk_space::max_compaction_records(store)))?;
-                done.compacted = Some(slice);
-                // All obsolete records are dropped, so a checkpoint that found no space may fit now.
-                if slice.done || store.compaction_is_repacking() {
-                    self.checkpoints.retry_now(now);
-                }
-                // Emptied pages are freed only after a publish. And if no entry is applied for a long time, only this
-                // publish lets the end of the scan become durable.
-                store.publish();
-                Ok(!slice.done)
-            }
             SliceKind::Defragment => {
                 let (more, ended) = self.defragmenter.slice(store, size, now)?;
                 done.defragmented = ended;

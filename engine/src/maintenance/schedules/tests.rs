@@ -56,15 +56,8 @@ struct Step {
 impl Fixture {
     /// The data of the tests fills several partitions.
     fn empty(policy: CheckpointPolicy, tick: Duration) -> Fixture {
-        let mut fixture = Fixture::without_base(policy, tick);
-        fixture.store.add_base().unwrap();
-        fixture.store.set_base_shape(BaseShape { partition_bytes: 512 << 10, ..BaseShape::default() });
-        fixture.store.publish();
-        fixture
-    }
-
-    fn without_base(policy: CheckpointPolicy, tick: Duration) -> Fixture {
-        let store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+        let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+        store.set_base_shape(BaseShape { partition_bytes: 512 << 10, ..BaseShape::default() });
         let now = Instant::now();
         let schedules = Schedules::new(policy, now);
         Fixture {
@@ -185,10 +178,6 @@ fn compacting(tick: Duration) -> Fixture {
     Fixture::new(CheckpointPolicy::default(), tick).compacting()
 }
 
-fn compacting_without_base(tick: Duration) -> Fixture {
-    Fixture::without_base(CheckpointPolicy::default(), tick).filled().compacting()
-}
-
 #[test]
 fn writes_pause_and_then_stop_while_their_extents_are_not_written() {
     // The unit of the backlog is 2 MiB.
@@ -267,8 +256,8 @@ fn at_full_speed_a_checkpoint_starts_when_it_frees_much() {
 }
 
 #[test]
-fn the_slices_of_a_compaction_cause_one_checkpoint_after_their_end() {
-    let mut fixture = compacting_without_base(Duration::from_millis(20));
+fn the_steps_of_a_sweep_cause_one_checkpoint_after_their_end() {
+    let mut fixture = compacting(Duration::from_millis(50));
     let generation = fixture.store.tree.generation();
     let began = fixture.now;
     fixture.until("the compaction ends", |_, store| !store.compaction_pending());
@@ -291,14 +280,7 @@ fn the_writer_shares_the_device_only_under_a_light_load() {
 
 #[test]
 fn steps_checkpoint_compact_and_defragment_a_store() {
-    for open in [Fixture::empty, Fixture::without_base] {
-        checkpoint_compact_and_defragment(
-            open(CheckpointPolicy::default(), Duration::from_micros(10)).filled(),
-        );
-    }
-}
-
-fn checkpoint_compact_and_defragment(mut fixture: Fixture) {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
     let changed = fixture.store.memory_bytes();
     fixture.until("extents", |output, _| matches!(output.taken, Some(WriteOutcome::Extents)));
     fixture.until("readers find them in the file", |_, store| store.memory_bytes() < changed / 2);
@@ -310,8 +292,8 @@ fn checkpoint_compact_and_defragment(mut fixture: Fixture) {
         fixture.next.holds_compaction = true;
         assert!(fixture.step().slices.compacted.is_none(), "compaction is paused");
     }
-    fixture.until("the end of the compaction", |output, _| {
-        output.slices.compacted.is_some_and(|slice| slice.done)
+    fixture.until("the end of the compaction", |output, store| {
+        output.slices.compacted.is_some() && !store.compaction_pending()
     });
     fixture.schedules.defragmenter.request(Goal::Erase);
     let report = fixture
@@ -462,8 +444,9 @@ fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
 #[test]
 fn requests_come_first_unless_memory_runs_out() {
     // Longer than the time budget under load.
-    let mut fixture = Fixture::without_base(CheckpointPolicy::default(), Duration::from_micros(300)).filled();
-    fixture.compact();
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(300));
+    fixture.store.checkpoint_now().unwrap();
+    fixture.schedules.defragmenter.request(Goal::Erase);
     let slices = |fixture: &mut Fixture, index| {
         fixture.store.set_applied(Applied { index, ..fixture.store.applied() });
         fixture.step().slices.timed.len()

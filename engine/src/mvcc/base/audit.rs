@@ -28,7 +28,7 @@ impl<'v> Contents<'v> {
     /// Reads every page of every run through its index.
     pub(in crate::mvcc) fn audit_base(&self, findings: &mut Vec<String>) -> Result<BaseTotals, Error> {
         let mut totals = BaseTotals::default();
-        let Some(base) = self.base() else { return Ok(totals) };
+        let base = self.base();
         let mut partitions = 0;
         self.visit_partitions(b"", None, |partition| {
             partitions += 1;
@@ -160,9 +160,6 @@ impl<'v> Contents<'v> {
 
     /// Whether a head is not yet swept, and is right about its key in the base.
     pub(in crate::mvcc) fn fits_base(&self, key: &[u8], stored: &StoredHead) -> Result<bool, Error> {
-        if self.base().is_none() {
-            return Ok(!stored.link.is_in_base && !stored.link.is_blind);
-        }
         let is_in_base = self.base_entry(key, Numbers::Unused)?.is_some_and(|entry| !entry.is_tombstone());
         let is_unknown = stored.link.is_blind && !stored.link.is_in_base;
         Ok((is_unknown || is_in_base == stored.link.is_in_base)

@@ -52,9 +52,9 @@ pub(in crate::mvcc) struct BaseCount {
 }
 
 impl<'v> Contents<'v> {
-    /// The range is not [`End::Single`], and the store has a base.
+    /// The range is not [`End::Single`].
     pub(in crate::mvcc) fn count_base(&self, range: &KeyRange) -> Result<BaseCount, Error> {
-        let last_blind_put = self.base().map_or(0, |base| base.last_blind_put);
+        let last_blind_put = self.base().last_blind_put;
         let span = Span::of(range);
         let mut count = BaseCount { weight: 0, inexact: Vec::new() };
         self.visit_partitions(span.start, span.end, |partition| {

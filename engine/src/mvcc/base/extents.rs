@@ -2,6 +2,8 @@
 //!
 //! The bucket `kept_records` has the revision of each of those as a key. Most are large, and have an extent of their own.
 
+use base::mutants::fault;
+
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::limits::EXTENT_MAX_BYTES;
@@ -19,7 +21,7 @@ const RECENT_RECORDS: usize = 4096;
 struct Pruning {
     /// The records that stay. On a full disk they are divided, so that they fit into single free pages.
     rest: Vec<ExtentBuilder>,
-    /// The records that go, unless compaction has dropped them before: their size before compression, and what that saves.
+    /// The records that go, unless an earlier release has dropped them: their size before compression, and what that saves.
     data_bytes: u64,
     saved_bytes: u64,
     dictionaries: Usage,
@@ -65,6 +67,8 @@ impl Contents<'_> {
         for index in 0..extent.len() {
             let record = record_in(&extent, index)?;
             let is_needed = record.revision >= below || (has_kept && self.is_kept(record.revision)?);
+            fault!(EngineFault::PruningLosesRecord, let is_needed = is_needed && record.revision != below);
+            fault!(EngineFault::DropsNewestTombstone, let is_needed = is_needed && !(record.is_tombstone() && record.revision.main == below.main));
             if is_needed && !dropped.has(index) {
                 let (revision, bytes) = records::encoded_record_in(&extent, index)?;
                 if pruning
@@ -93,30 +97,32 @@ impl Contents<'_> {
 impl Store {
     /// Deletes up to `max_extents` extents that every partition has passed. Returns whether more can be deleted now.
     pub(crate) fn remove_swept_extents(&mut self, max_extents: usize) -> Result<bool, Error> {
-        let Some(base) = self.state.base.filter(|base| !base.is_swept()) else { return Ok(false) };
+        if !self.compaction_pending() {
+            return Ok(false);
+        }
         let swept = self.oldest_swept()?;
         if self.pass_recent_records(swept)? {
             return Ok(true);
         }
         // An extent with later records is copied without the others, but only at the end of the sweep.
-        let is_finishing = swept >= base.limit();
+        let is_finishing = swept >= self.state.base.limit();
 
         for _ in 0..max_extents {
-            let floor = self.base_mut().floor;
+            let floor = self.state.base.floor;
             if floor >= swept {
                 return Ok(false);
             }
             let Some((first, end)) = self.extent_from(floor)?.filter(|(first, _)| *first < swept) else {
-                self.base_mut().floor = swept;
+                self.state.base.floor = swept;
                 return Ok(false);
             };
             if end > swept && !is_finishing {
                 return Ok(false);
             }
             self.prune_extent(first, end, swept)?;
-            self.base_mut().floor = end.min(swept);
+            self.state.base.floor = end.min(swept);
         }
-        Ok(self.base_mut().floor < swept)
+        Ok(self.state.base.floor < swept)
     }
 
     /// The first extent that can have records from `from` on, and a revision above its records.
@@ -154,15 +160,17 @@ impl Store {
             self.tree.evict_later(found.value());
         }
 
-        self.extent_changed(first);
+        self.compressor.extent_changed(first);
         self.tree.delete(schema::REVISIONS, &first.to_key())?;
         if let Some(dropped) = dropped {
             self.state.update_dropped_bytes(first, dropped.bytes, 0)?;
             self.tree.delete(schema::DROPPED, &first.to_key())?;
         }
+        let weight = REPACKED;
+        fault!(EngineFault::RepackedAsAppended, let weight = AS_APPENDED);
         for rest in &mut pruning.rest {
             let key = rest.first.to_key();
-            self.tree.put(schema::REVISIONS, &key, &rest.take(), REPACKED)?;
+            self.tree.put(schema::REVISIONS, &key, &rest.take(), weight)?;
         }
         self.state.history_bytes = self.state.history_bytes.saturating_sub(pruning.data_bytes);
         self.state.saved_bytes = self.state.saved_bytes.saturating_sub(pruning.saved_bytes);
@@ -200,7 +208,7 @@ impl Store {
         for revision in after.iter().filter(|revision| before.binary_search(revision).is_err()) {
             self.tree.put(schema::KEPT_RECORDS, &revision.to_key(), b"", Weight::Live)?;
         }
-        let floor = self.base_mut().floor;
+        let floor = self.state.base.floor;
         for revision in before.iter().filter(|revision| after.binary_search(revision).is_err()) {
             self.tree.delete(schema::KEPT_RECORDS, &revision.to_key())?;
             if *revision < floor

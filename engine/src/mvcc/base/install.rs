@@ -3,6 +3,7 @@
 use base::mutants::fault;
 
 use super::SweepPurpose;
+use super::invariants::assert_replaces_partitions;
 use super::partition::RunInfo;
 use super::room::copied_key_bytes;
 use super::run::{index_key, part_key};
@@ -81,6 +82,7 @@ impl Store {
     /// The partitions of `plan` are those of the working state.
     pub(super) fn install_step(&mut self, plan: &Plan, output: Output) -> Result<u64, Error> {
         self.tree.check_usable()?;
+        assert_replaces_partitions(plan, &output);
         let moved_bytes = output.moved_bytes;
         // The layers would not fit each other after a failure in between.
         self.change_layers(plan, output).inspect_err(|_| self.tree.poison())?;
@@ -107,7 +109,7 @@ impl Store {
 
         for (mut partition, run) in output.partitions {
             if let Some(run) = run {
-                let base = self.base_mut();
+                let base = &mut self.state.base;
                 let id = base.next_run;
                 base.next_run += 1;
                 base.data_bytes += run.info.data_bytes;
@@ -134,7 +136,7 @@ impl Store {
         for key in keys.into_iter().chain([index_key(run.id)]) {
             self.tree.delete_unread(schema::RUNS, &key.to_be_bytes(), run.generation)?;
         }
-        let base = self.base_mut();
+        let base = &mut self.state.base;
         base.data_bytes = base.data_bytes.saturating_sub(run.data_bytes);
         base.saved_bytes = base.saved_bytes.saturating_sub(run.saved_bytes());
         Ok(())
@@ -186,7 +188,7 @@ impl Store {
             leaf.key(leaf.len() - 1, &mut from);
             from.push(0);
             drop(cursor);
-            let base = self.base_mut();
+            let base = &mut self.state.base;
             base.copied_key_bytes = base.copied_key_bytes.saturating_sub(copied_bytes);
 
             if !removed.is_empty() {

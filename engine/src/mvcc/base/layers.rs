@@ -23,8 +23,7 @@ pub(in crate::mvcc) struct LayeredKey<'k, 'v> {
 }
 
 impl<'v> Contents<'v> {
-    /// Calls `each` for every key of `range` that has a head or an entry, in order, until it breaks. The store must have a
-    /// base.
+    /// Calls `each` for every key of `range` that has a head or an entry, in order, until it breaks.
     pub(in crate::mvcc) fn visit_layers(
         &self,
         range: &KeyRange,

@@ -63,8 +63,7 @@ impl Store {
     /// at once. An error is as in [`Store::spill`].
     pub fn put_exclusive(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let written_bytes = self.appended_bytes() - self.durable.appended().bytes;
-        let is_loading =
-            self.has_base() && self.sweep.loads_after_bytes.is_some_and(|bytes| written_bytes >= bytes);
+        let is_loading = self.sweep.loads_after_bytes.is_some_and(|bytes| written_bytes >= bytes);
         let Sweep { waiting_puts: waiting, shape, .. } = &self.sweep;
         if !is_loading || is_long(key) || key.len() + value.len() >= KEPT_RECORD_BYTES {
             if waiting.last_key().is_some_and(|last| key <= last) {
@@ -165,8 +164,7 @@ impl Store {
         self.install_step(&plan, output)?;
         self.set_exclusive_changes(sub);
         self.state.compact = revision;
-        self.state.scan = Revision::new(revision + 1, 0);
-        self.base_mut().history_from = revision + 1;
+        self.state.base.history_from = revision + 1;
 
         self.write_young(|write| {
             with_heads.iter().try_for_each(|(key, value)| write.put(key, value, 0).map(drop))

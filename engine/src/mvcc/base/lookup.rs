@@ -43,7 +43,7 @@ impl<'v> Contents<'v> {
         key: &[u8],
         numbers: Numbers,
     ) -> Result<Option<Entry<'v>>, Error> {
-        if self.base().is_none_or(|base| base.data_bytes == 0) {
+        if self.base().data_bytes == 0 {
             return Ok(None);
         }
         let partition = self.partition_of(key)?;
@@ -203,8 +203,9 @@ impl View {
     /// lookup that fails.
     pub fn find_base_heads(&self, keys: impl Iterator<Item = Bytes>) -> BaseHeads {
         let contents = self.contents().verifying();
-        let puts_read = |base: &BaseState| base.data_bytes > 0 && base.last_blind_put < base.floor.main;
-        if !contents.base().is_some_and(puts_read) || contents.is_cold() {
+        let base = contents.base();
+        let puts_read = base.data_bytes > 0 && base.last_blind_put < base.floor.main;
+        if !puts_read || contents.is_cold() {
             return BaseHeads::default();
         }
         let heads = contents.base_heads(keys.take(MAX_KEYS)).unwrap_or_default();

@@ -48,7 +48,8 @@
 //! | `range_sizes` | the sizes of a range, from the sums of the runs and a sample of the changes |
 //! | `room` | the sweep on a full disk |
 //! | `rewrite` | erasing, and changing the compression of values |
-//! | `audit` | checking all of this |
+//! | `upgrade` | opening a store of a release that had no base |
+//! | `invariants`, `audit` | checking the result of a step, and all that is stored |
 
 mod audit;
 mod count;
@@ -56,6 +57,7 @@ pub(super) mod cursor;
 pub(super) mod entry;
 mod extents;
 mod install;
+mod invariants;
 pub(super) mod layers;
 mod load;
 mod lookup;
@@ -68,6 +70,7 @@ mod step;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod young;
 
 pub(super) use count::BaseCount;
@@ -86,7 +89,7 @@ use crate::mvcc::reserve::LongestKeys;
 pub(super) const KEPT_RECORD_BYTES: usize = 32 << 10;
 
 /// The counters of the base, which are part of the store's state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BaseState {
     /// The history is complete from this main revision on, and the sweep moves only older records.
     pub(crate) history_from: i64,
@@ -107,6 +110,18 @@ pub(crate) struct BaseState {
 }
 
 impl BaseState {
+    pub(crate) const EMPTY: BaseState = BaseState {
+        history_from: 0,
+        floor: Revision { main: 0, sub: 0 },
+        last_blind_put: 0,
+        next_run: 0,
+        longest_keys: LongestKeys { pages: 0, count: 0 },
+        copied_key_bytes: 0,
+        replaced_bytes: 0,
+        data_bytes: 0,
+        saved_bytes: 0,
+    };
+
     /// The sweep is finished when it has passed this revision.
     pub(crate) fn limit(&self) -> Revision {
         Revision::new(self.history_from, 0)

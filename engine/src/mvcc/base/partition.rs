@@ -163,6 +163,10 @@ pub(super) struct NewPartition {
 }
 
 impl NewPartition {
+    pub(super) fn span(&self) -> (&[u8], Option<&[u8]>) {
+        (&self.start, self.end.as_deref())
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for number in [self.swept.main as u64, self.swept.sub as u64, self.arrived] {
@@ -219,7 +223,7 @@ impl Store {
 impl<'v> Contents<'v> {
     /// The only partition, while the bucket has none.
     fn unstored_partition(&self) -> Option<Partition<'v>> {
-        let is_new = self.bucket(schema::PARTITIONS).root.count == 0 && self.base()?.next_run == 0;
+        let is_new = self.bucket(schema::PARTITIONS).root.count == 0 && self.base().next_run == 0;
         Partition::decode(FIRST_PARTITION).filter(|_| is_new)
     }
 
@@ -255,7 +259,7 @@ impl<'v> Contents<'v> {
         self.tree_range_of(&KeyRange::between(start, end))
     }
 
-    /// The partition that covers `key`. The store must have a base.
+    /// The partition that covers `key`.
     #[inline]
     pub(super) fn partition_of(&self, key: &[u8]) -> Result<Partition<'v>, Error> {
         let bucket = self.bucket(schema::PARTITIONS);

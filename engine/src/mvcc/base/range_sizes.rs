@@ -87,21 +87,14 @@ impl<'v> Contents<'v> {
         }
         let contents = self.for_scan();
         contents.add_heads(&self.tree_range_of(&range)?, budget, &mut sum)?;
-        if self.has_base() {
-            let deltas = contents.add_runs(&range, &mut sum)?;
-            contents.correct_deltas(&range, deltas, budget, &mut sum)?;
-        }
+        let deltas = contents.add_runs(&range, &mut sum)?;
+        contents.correct_deltas(&range, deltas, budget, &mut sum)?;
         let live_bytes = if sum.keys > 0 { sum.live_bytes.max(0) } else { 0 };
         Ok(KeySizes { keys: sum.keys.max(0), live_bytes, history_bytes: sum.history_bytes })
     }
 
     /// The lowest key from `from` on that either layer has. It may be deleted.
     pub fn first_stored_key(&self, from: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        if !self.has_base() {
-            let mut heads = self.cursor(schema::KEYS);
-            let found = heads.seek(&self.tree_bound_of(from)?)?;
-            return found.then(|| Ok(self.full_key(heads.key(), heads.value()?)?.to_vec())).transpose();
-        }
         let mut first = None;
         let range = KeyRange::between(from, None);
         _ = self.visit_layers(&range, |layered| {

@@ -136,7 +136,7 @@ impl Store {
 
     /// Starts the pass that erases. The sweep must have passed the revision whose compaction it is for.
     pub(crate) fn begin_erasing_base(&mut self) {
-        self.sweep.erased_to = self.has_base().then(Vec::new);
+        self.sweep.erased_to = Some(Vec::new());
     }
 
     pub(crate) fn is_erasing_base(&self) -> bool {

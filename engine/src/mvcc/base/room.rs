@@ -11,8 +11,6 @@
 //!   in smaller forms. If the smallest is refused too, that kind of step is *stuck* until there is more room.
 //! - If the checkpoint does not fit anyway, only the sweep can make it smaller, so no step is refused.
 
-use std::sync::OnceLock;
-
 use super::partition::Partition;
 use super::step::{Output, Plan};
 use super::{BaseShape, KEPT_RECORD_BYTES, Numbers, SweepPurpose};
@@ -21,8 +19,7 @@ use crate::error::Error;
 use crate::limits::{MAX_INLINE_BYTES, PAGE_BYTES};
 use crate::mvcc::inconsistencies::{malformed_head, malformed_record};
 use crate::mvcc::layout::head::Newest;
-use crate::mvcc::layout::long_keys::{MAX_SHORT_KEY_BYTES, is_long};
-use crate::mvcc::layout::state::FIRST_REVISION;
+use crate::mvcc::layout::long_keys::MAX_SHORT_KEY_BYTES;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
 
@@ -56,8 +53,6 @@ pub(crate) struct Shortage {
     refusals: [Option<Refusal>; SweepPurpose::COUNT],
     /// The records at the compact revision below this one hide no value.
     pub(crate) blanked_to: Revision,
-    /// Before there is a base: [`Store::count_copied_key_bytes`], as of its first use.
-    copied_key_bytes: OnceLock<u64>,
     /// The last checkpoint has found no space.
     pub(crate) is_overfull: bool,
 }
@@ -241,62 +236,10 @@ impl Store {
         }
     }
 
-    /// The sum of [`copied_key_bytes`] over the heads. It visits them if the store has ever had a long key.
-    pub(super) fn count_copied_key_bytes(&self) -> Result<u64, Error> {
-        let contents = self.contents();
-        let mut cursor = contents.cursor(schema::KEYS);
-        let mut bytes = 0;
-        let mut found = self.state.long_keys && cursor.first()?;
-        while found {
-            if is_long(cursor.key()) {
-                let head = cursor.value()?;
-                let (newest, _) = Newest::decode(head).ok_or_else(|| malformed_head(cursor.key()))?;
-                if !newest.deleted {
-                    let key = contents.full_key(cursor.key(), head)?;
-                    bytes += copied_key_bytes(key, false, newest.head.lease, newest.location.len);
-                }
-            }
-            found = cursor.next()?;
-        }
-        Ok(bytes)
-    }
-
-    /// False if the disk is nearly full, and the file lacks its reserve or the room for the long keys that a base stores
-    /// twice. A compaction without a base frees space in place, so such a store needs less room to recover.
-    pub fn has_room_for_base(&self) -> bool {
-        let tree = &self.tree;
-        if self.state.revision == FIRST_REVISION {
-            return true;
-        }
-        let has_reserve = tree.reserve_bytes() > 0
-            && !tree.is_reserve_deferred()
-            && tree.disk_state() != DiskState::Full
-            && tree.has_room_to_add(0);
-        if (!has_reserve || self.compaction_pending()) && tree.ample_pages() == 0 {
-            return false;
-        }
-        // `add_base` meets the same error, and returns it.
-        let counted =
-            self.sweep.shortage.copied_key_bytes.get_or_init(|| self.count_copied_key_bytes().unwrap_or(0));
-        let copied_pages = self.state.history_bytes.min(*counted) / PAGE_BYTES as u64;
-        let on_disk =
-            || tree.available_pages().unwrap_or(if tree.disk_state().can_grow() { u64::MAX } else { 0 });
-        copied_pages == 0 || tree.has_room_to_add(copied_pages) || copied_pages <= on_disk()
-    }
-
-    /// Calls [`Store::add_base`] and publishes, if the store [has room](Store::has_room_for_base).
-    pub fn add_base_if_room(&mut self) -> Result<(), Error> {
-        if !self.has_base() && self.has_room_for_base() {
-            self.add_base()?;
-            self.publish();
-        }
-        Ok(())
-    }
-
     /// Lets maintenance fold each partition that has replaced or deleted entries, once the sweep is finished. Until then
     /// these count in [`Store::data_bytes`].
     pub fn reclaim_base(&mut self) {
-        self.sweep.reclaims_all = self.has_base();
+        self.sweep.reclaims_all = true;
     }
 }
 

@@ -10,14 +10,16 @@ use std::sync::{Arc, Mutex};
 use base::threads::{Stage, lock};
 
 use super::entry::{Entry, Older};
+use super::invariants::is_sorted_within;
 use super::partition::{NewPartition, Partition, RunInfo};
-use super::run::{KeyHash, NewIndex, decode_part};
+use super::run::{KeyHash, NewIndex, decode_part, malformed_run};
 use super::sweep::{BaseShape, SweepPurpose};
 use super::young::Young;
 use crate::btree::{IoBuffer, NewValue, VALUE_OFFSET, ValueWriter, page_checksums, pages_of};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::compression::Usage;
+use crate::mvcc::inconsistencies::{display_key, inconsistent};
 use crate::mvcc::layout::long_keys::common_bytes;
 use crate::mvcc::{Contents, Revision, View};
 use crate::schema;
@@ -96,6 +98,10 @@ pub(super) struct Output {
     pub(super) dictionaries: Usage,
     /// The size of the records that were moved.
     pub(super) moved_bytes: u64,
+    /// The entries from the young layer.
+    pub(super) young_entries: usize,
+    /// The entries that newer ones have replaced, and the tombstones with nothing below them.
+    pub(super) omitted_entries: usize,
 }
 
 /// Sorted keys, each with whether the base now has it.
@@ -151,7 +157,7 @@ impl Plan {
     }
 
     /// How far all partitions were swept before.
-    fn swept_before(&self) -> Revision {
+    pub(super) fn swept_before(&self) -> Revision {
         self.partitions.iter().map(|bytes| Plan::decode(bytes).swept).min().expect("a plan has a partition")
     }
 
@@ -183,7 +189,9 @@ impl Plan {
         cut: Option<Vec<u8>>,
     ) -> Result<Output, Error> {
         let young: Vec<_> = Entry::decode_all(&buffers.young.entries).collect();
-        let mut output = Output { cut, moved_bytes: buffers.young.record_bytes, ..Output::default() };
+        self.check_young(&young, cut.as_deref())?;
+        let moved_bytes = buffers.young.record_bytes;
+        let mut output = Output { cut, moved_bytes, young_entries: young.len(), ..Output::default() };
         for entry in young.iter().filter(|entry| entry.weight() != 0) {
             output.changed_keys.push(entry.key, !entry.is_tombstone());
         }
@@ -226,6 +234,16 @@ impl Plan {
         }
         step.fold(whole, &partitions, unswept, young, &mut buffers.old_runs)?;
         Ok(step.output)
+    }
+
+    /// The order of long keys is that of their labels on the disk.
+    fn check_young(&self, young: &[Entry<'_>], cut: Option<&[u8]>) -> Result<(), Error> {
+        let (start, end) = self.span();
+        let is_inside = |cut: &[u8]| start < cut && end.is_none_or(|end| cut < end);
+        if cut.is_none_or(is_inside) && is_sorted_within(young, (start, cut.or(end))) {
+            return Ok(());
+        }
+        Err(inconsistent(format_args!("the heads from \"{}\" on are not in order", display_key(start))))
     }
 }
 
@@ -285,9 +303,10 @@ impl Step<'_, '_> {
         let absorbed = deltas.iter().rev().take_while(|run| Some(run.merges) == merges).count();
         let absorbed = partition.runs.split_off(partition.runs.len() - absorbed);
 
-        let mut entries = self.merge_with(young, &absorbed, buffer)?;
-        entries.retain(|entry| !entry.is_tombstone() || entry.older() != Older::Absent);
-        let mut run = self.write(&entries, true)?;
+        let mut entries = self.merge_with(young, &absorbed, partition.span(), buffer)?;
+        let hides_nothing = |entry: &mut Entry<'_>| entry.is_tombstone() && entry.older() == Older::Absent;
+        self.output.omitted_entries += entries.extract_if(.., hides_nothing).count();
+        let mut run = self.write(&entries, partition.span(), true)?;
         if let (Some(run), Some(merges)) = (&mut run, merges) {
             run.info.merges = merges.saturating_add(1);
         }
@@ -306,8 +325,9 @@ impl Step<'_, '_> {
     ) -> Result<(), Error> {
         // Runs of different partitions share no key, so their order does not matter.
         let runs: Vec<_> = partitions.iter().flat_map(Partition::runs).collect();
-        let entries: Vec<_> =
-            self.merge_with(young, &runs, buffer)?.into_iter().filter_map(Entry::at_bottom).collect();
+        let merged = self.merge_with(young, &runs, whole.span(), buffer)?;
+        self.output.omitted_entries += merged.iter().filter(|entry| entry.is_tombstone()).count();
+        let entries: Vec<_> = merged.into_iter().filter_map(Entry::at_bottom).collect();
 
         let NewPartition { swept, start, end, .. } = whole;
         let Some(cut) = self.output.cut.clone() else {
@@ -345,7 +365,8 @@ impl Step<'_, '_> {
         for len in lengths {
             let piece = entries.split_off(..len).expect("the lengths add up");
             let next_start = entries.first().map(|next| separator(piece[len - 1].key, next.key).to_vec());
-            let run = self.write(piece, false)?;
+            let end = next_start.clone().or_else(|| end.clone());
+            let run = self.write(piece, (&start, end.as_deref()), false)?;
             // Partitions that fill at the same rate must not all be folded in the same rotation, also after readers or an
             // erasure have folded them together.
             let fold_at = run.as_ref().map_or(0, |run| u64::from(run.info.stored_bytes) / FOLD_DIVISOR);
@@ -354,7 +375,6 @@ impl Step<'_, '_> {
                 || next_start.is_some()
                 || self.output.replaced_runs.is_empty();
             let arrived = if needs_phase { KeyHash::of(&start).0 % fold_at.max(1) } else { 0 };
-            let end = next_start.clone().or_else(|| end.clone());
             let start = std::mem::replace(&mut start, next_start.unwrap_or_default());
             self.output.partitions.push((NewPartition { swept, arrived, start, end, runs: Vec::new() }, run));
         }
@@ -366,6 +386,7 @@ impl Step<'_, '_> {
         &mut self,
         young: Vec<Entry<'a>>,
         runs: &[RunInfo],
+        span: (&[u8], Option<&[u8]>),
         buffer: &'a mut IoBuffer,
     ) -> Result<Vec<Entry<'a>>, Error> {
         let bucket = self.contents.bucket(schema::RUNS);
@@ -385,19 +406,27 @@ impl Step<'_, '_> {
                 let bytes = self.writer.read(part.value, pages.expect("the buffer has all parts"))?;
                 decode_part(info.id, bytes, &mut older)?;
             }
+            if older.len() != info.entries as usize || !is_sorted_within(&older, span) {
+                return Err(malformed_run(info.id));
+            }
             self.count_references(&older, -1)?;
-            merged = merge(&merged, &older)?;
+            merged = merge(&merged, &older, &mut self.output.omitted_entries)?;
         }
         self.output.replaced_runs.extend_from_slice(runs);
         Ok(merged)
     }
 
-    fn write(&mut self, entries: &[Entry<'_>], has_filter: bool) -> Result<Option<NewRun>, Error> {
+    fn write(
+        &mut self,
+        entries: &[Entry<'_>],
+        span: (&[u8], Option<&[u8]>),
+        has_filter: bool,
+    ) -> Result<Option<NewRun>, Error> {
         if entries.is_empty() {
             return Ok(None);
         }
         self.count_references(entries, 1)?;
-        write_run(entries, has_filter, self.writer, self.buffers).map(Some)
+        write_run(entries, span, has_filter, self.writer, self.buffers).map(Some)
     }
 
     /// Notes the records and dictionaries that the entries of a replaced (-1) or a new run (1) refer to.
@@ -414,8 +443,12 @@ impl Step<'_, '_> {
     }
 }
 
-/// Joins two sorted lists.
-fn merge<'a>(mut newer: &[Entry<'a>], mut older: &[Entry<'a>]) -> Result<Vec<Entry<'a>>, Error> {
+/// Joins two sorted lists, and counts the older entries that are `replaced`.
+fn merge<'a>(
+    mut newer: &[Entry<'a>],
+    mut older: &[Entry<'a>],
+    replaced: &mut usize,
+) -> Result<Vec<Entry<'a>>, Error> {
     let mut merged = Vec::with_capacity(newer.len() + older.len());
     while let ([new, later_new @ ..], [old, later_old @ ..]) = (newer, older) {
         base::threads::pace_item(0);
@@ -425,6 +458,7 @@ fn merge<'a>(mut newer: &[Entry<'a>], mut older: &[Entry<'a>]) -> Result<Vec<Ent
             std::cmp::Ordering::Equal => new.over(old)?,
             std::cmp::Ordering::Greater => *old,
         });
+        *replaced += usize::from(order.is_eq());
         if order.is_le() {
             newer = later_new;
         }
@@ -462,13 +496,15 @@ pub(super) fn separator<'k>(before: &[u8], key: &'k [u8]) -> &'k [u8] {
     &key[..key.len().min(common_bytes(before, key) + 1)]
 }
 
-/// Writes at least one entry. Only a delta gets a filter.
-fn write_run(
+/// Writes at least one entry, for the partition of `span`. Only a delta gets a filter.
+pub(super) fn write_run(
     entries: &[Entry<'_>],
+    span: (&[u8], Option<&[u8]>),
     has_filter: bool,
     writer: &mut ValueWriter,
     buffers: &mut RunBuffers,
 ) -> Result<NewRun, Error> {
+    assert!(is_sorted_within(entries, span), "the keys of a run ascend within its partition");
     let first_key = entries[0].key;
     // The key of a single entry may be long, and no fence would get shorter.
     let prefix = &first_key[..entries[1..].last().map_or(0, |last| common_bytes(first_key, last.key))];

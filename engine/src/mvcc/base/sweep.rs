@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 
 use rustix::io::Errno;
 
+use super::BaseHeads;
 use super::load::WaitingPuts;
 use super::partition::Partition;
 use super::room::Shortage;
 use super::step::{Plan, SpareBuffers, SweepStep};
-use super::{BaseHeads, BaseState};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::read::records::revision_of;
@@ -214,33 +214,6 @@ impl Sweep {
 }
 
 impl Store {
-    /// From now on compactions move old values to a sorted base. Older releases then refuse the file.
-    pub fn add_base(&mut self) -> Result<(), Error> {
-        if self.state.base.is_some() {
-            return Ok(());
-        }
-        let history_from = self.state.compact.max(0);
-        let longest_keys = self.longest_keys()?;
-        let copied_key_bytes = self.count_copied_key_bytes()?;
-        // Any of the records so far may have been replaced.
-        let replaced_bytes = self.state.history_bytes;
-        self.state.base = Some(BaseState {
-            history_from,
-            longest_keys,
-            copied_key_bytes,
-            replaced_bytes,
-            ..BaseState::default()
-        });
-        self.abandon_dropping();
-        self.compressor.include_base();
-        Ok(())
-    }
-
-    /// Whether [`Store::add_base`] was ever called for this file.
-    pub fn has_base(&self) -> bool {
-        self.state.base.is_some()
-    }
-
     /// For tests.
     pub fn set_base_shape(&mut self, shape: BaseShape) {
         self.sweep.shape = shape;
@@ -274,12 +247,7 @@ impl Store {
     pub fn base_exceeds_memory(&self) -> bool {
         let pager = self.tree.pager();
         // In a file that exceeds the memory, the kernel does not read ahead, so the cache would fill a page at a time.
-        self.has_base()
-            && (pager.exceeds_memory() || self.tree.in_use_bytes() > pager.process_memory() / CACHED_DIVISOR)
-    }
-
-    pub(in crate::mvcc) fn base_mut(&mut self) -> &mut BaseState {
-        self.state.base.as_mut().expect("the store has a base")
+        pager.exceeds_memory() || self.tree.in_use_bytes() > pager.process_memory() / CACHED_DIVISOR
     }
 
     fn partition_lists(&mut self) -> Result<&PartitionLists, Error> {
@@ -297,7 +265,7 @@ impl Store {
     /// Lets the reserve hold the fold of the largest partition.
     pub(crate) fn reserve_for_fold(&mut self) -> Result<(), Error> {
         let bytes = self.partition_lists()?.by_size.last().map_or(0, |(bytes, _)| *bytes);
-        let copied_key_bytes = self.base_mut().copied_key_bytes.min(self.state.history_bytes);
+        let copied_key_bytes = self.state.base.copied_key_bytes.min(self.state.history_bytes);
         let reserve = self.tree.reserve_mut();
         (reserve.partition_bytes, reserve.copied_key_bytes) = (Some(bytes), copied_key_bytes);
         Ok(())
@@ -309,7 +277,7 @@ impl Store {
     }
 
     pub(crate) fn count_partitions(&self) -> u64 {
-        self.tree.bucket(schema::PARTITIONS).root.count.max(self.has_base().into())
+        self.tree.bucket(schema::PARTITIONS).root.count.max(1)
     }
 
     /// About the steps of a rotation. New keys split their partitions.
@@ -329,7 +297,7 @@ impl Store {
 
     /// About the size of the keys that exist, with their values.
     pub(crate) fn estimate_live_bytes(&self) -> u64 {
-        let base_bytes = self.state.base.map_or(0, |base| base.data_bytes);
+        let base_bytes = self.state.base.data_bytes;
         // A fifth of the base is replaced entries.
         self.estimate_new_key_bytes() + base_bytes - base_bytes / 5
     }
@@ -348,9 +316,10 @@ impl Store {
 
     /// Updates [`Store::unswept_bytes`]. It reads one page per hundred extents that a compaction has added.
     pub fn measure_unswept(&mut self) -> Result<(), Error> {
-        let Some(base) = self.state.base.filter(|base| !base.is_swept() || self.sweep.marks.len() > 1) else {
+        let base = self.state.base;
+        if base.is_swept() && self.sweep.marks.len() <= 1 {
             return Ok(());
-        };
+        }
         let swept = self.oldest_swept()?;
         let mut marks = std::mem::take(&mut self.sweep.marks);
         while marks.get(1).is_some_and(|mark| mark.revision <= swept) {
@@ -386,7 +355,7 @@ impl Store {
 
     /// The next step. One on this thread may take a partition whose step is running, which is then in vain.
     fn plan_step(&mut self, purpose: SweepPurpose, skips_running: bool) -> Result<Option<Plan>, Error> {
-        let Some(base) = self.state.base else { return Ok(None) };
+        let base = self.state.base;
         self.measure_unswept()?;
         let oldest = self.oldest_swept()?;
         // Only the first two purposes move records.
@@ -536,7 +505,7 @@ impl Store {
 
     /// Whether a partition has deltas.
     pub fn has_deltas(&mut self) -> Result<bool, Error> {
-        Ok(self.has_base() && !self.partition_lists()?.with_deltas.is_empty())
+        Ok(!self.partition_lists()?.with_deltas.is_empty())
     }
 
     /// Runs a step on this thread. Returns whether there was one.
@@ -557,12 +526,12 @@ impl Store {
         Ok(false)
     }
 
-    /// [`Store::compact_slice`] in a store with a base.
-    pub(in crate::mvcc) fn sweep_slice(&mut self, max_extents: usize) -> Result<Slice, Error> {
+    /// Continues a compaction on this thread: deletes up to `max_extents` swept extents, or else runs a step.
+    pub fn compact_slice(&mut self, max_extents: usize) -> Result<Slice, Error> {
         if !self.remove_swept_extents(max_extents.min(REMOVED_EXTENTS))? && self.compaction_pending() {
             self.sweep_here(SweepPurpose::Rotation)?;
         }
-        Ok(Slice { removed: 0, done: !self.compaction_pending() })
+        Ok(Slice { done: !self.compaction_pending() })
     }
 }
 

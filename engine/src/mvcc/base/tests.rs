@@ -16,7 +16,6 @@ use crate::{Compression, End, Error, KeyRange, KeySizes, Options, OsFile, Store}
 fn open(shape: BaseShape) -> Store {
     let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
     store.set_base_shape(shape);
-    store.add_base().unwrap();
     store
 }
 
@@ -186,7 +185,6 @@ fn a_range_returns_the_right_keys_or_fails_if_a_row_is_corrupt() {
     let file = harness::fake_disk::memory_file();
     let opened = OsFile::new(file.try_clone().unwrap());
     let mut store = Store::open(Arc::new(opened), Options::default()).unwrap();
-    store.add_base().unwrap();
     change(&mut store, (0..4000).map(|number| (key(number), Some(300))));
     sweep_all(&mut store);
     store.checkpoint_now().unwrap();
@@ -332,20 +330,16 @@ fn a_sample_estimates_the_sizes_after_many_changes() {
 
 #[test]
 fn the_long_keys_of_an_older_store_count_as_copied() {
-    let copied_bytes = |has_base_from_start: bool| {
-        let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
-        if has_base_from_start {
-            store.add_base().unwrap();
-        }
-        change(
-            &mut store,
-            [(1, 0), (2, 40_000), (3, 40_000)].map(|(byte, len)| (vec![byte; 5000], Some(len))),
-        );
-        change(&mut store, [(vec![3; 5000], None), (key(0), Some(40_000))]);
-        store.add_base().unwrap();
-        store.base_mut().copied_key_bytes
-    };
-    assert_eq!([true, false].map(copied_bytes), [5000 - 1792; 2]);
+    let file = Arc::new(memory_file());
+    let mut store = Store::open(file.clone(), Options::default()).unwrap();
+    change(&mut store, [(1, 0), (2, 40_000), (3, 40_000)].map(|(byte, len)| (vec![byte; 5000], Some(len))));
+    change(&mut store, [(vec![3; 5000], None), (key(0), Some(40_000))]);
+    let written = store.state.base;
+    store.close_as_earlier_release(0).unwrap();
+
+    let counted = Store::open(file, Options::default()).unwrap().state.base;
+    assert_eq!([written.copied_key_bytes, counted.copied_key_bytes], [5000 - 1792; 2]);
+    assert!(counted.longest_keys.pages >= written.longest_keys.pages);
 }
 
 #[test]
@@ -366,6 +360,6 @@ fn the_search_for_hidden_values_continues_over_several_calls() {
     let step = store.begin_urgent_sweep().unwrap().unwrap();
     store.end_sweep(step.run()).unwrap();
     store.publish();
-    assert!(store.base_mut().data_bytes < 1000);
+    assert!(store.state.base.data_bytes < 1000);
     assert!(store.begin_urgent_sweep().unwrap().is_none() && !store.is_reclaiming_base());
 }

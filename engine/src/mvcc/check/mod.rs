@@ -9,7 +9,7 @@ use super::Revision;
 use crate::btree::{self, Meta, Report, Weight};
 use crate::error::Error;
 use crate::file::File;
-use crate::mvcc::base::{BaseState, layers};
+use crate::mvcc::base::layers;
 use crate::mvcc::inconsistencies::display_key;
 use crate::mvcc::layout::extent::{Dropped, Extent, Location};
 use crate::mvcc::layout::head::StoredHead;
@@ -35,7 +35,7 @@ pub struct History {
     pub extents: u64,
     /// Number of records, including dropped ones.
     pub records: u64,
-    /// Records that compaction has dropped but that still occupy an extent.
+    /// Records that an earlier release has dropped but that still occupy an extent.
     pub dropped_records: u64,
 }
 
@@ -156,7 +156,7 @@ impl Contents<'_> {
 
     /// Checks that every record has a head that is not older, and that its previous record has the same key.
     fn audit_records(&self, findings: &mut Vec<String>) -> Result<(), Error> {
-        let mut records = self.records(self.base().map_or(Revision::default(), BaseState::limit));
+        let mut records = self.records(self.base().limit());
         while findings.len() < MAX_FINDINGS {
             let Some(record) = records.try_next()? else { break };
             let revision = record.revision;
@@ -332,7 +332,7 @@ impl MetaPage {
             pages: meta.pages,
             revision: state.revision,
             compact_revision: state.compact,
-            compaction_pending: state.compaction_pending() || state.base.is_some_and(|base| !base.is_swept()),
+            compaction_pending: !state.base.is_swept(),
             dropped_bytes: state.dropped_bytes,
             applied: state.applied,
         })

@@ -30,7 +30,7 @@ pub(crate) struct Removals {
 
 /// Views that are still open can make a defragmentation wait for many checkpoints.
 const MAX_SHRINK_CHECKPOINTS: u32 = 16;
-/// The records or pages of a slice before closing.
+/// The extents or pages of a slice before closing.
 const SHRINK_SLICE: usize = 1024;
 /// The rest of a longer compaction is left to the next opening.
 const MAX_SHRINK_SLICES: u32 = 256;
@@ -54,7 +54,7 @@ impl Store {
     }
 
     fn compact_quickly(&mut self) -> Result<(), Error> {
-        let may_sweep = !self.has_base() || self.tree.in_use_bytes() <= MAX_SHRINK_SWEEP_BYTES;
+        let may_sweep = self.tree.in_use_bytes() <= MAX_SHRINK_SWEEP_BYTES;
         for _ in 0..MAX_SHRINK_SLICES {
             if !self.compaction_pending() {
                 break;
@@ -121,7 +121,7 @@ impl Store {
 
     /// Whether the records that a compaction at `revision` has made obsolete are all dropped.
     pub fn has_dropped_records_up_to(&self, revision: i64) -> bool {
-        self.state.base.map_or(self.state.scan.main > revision, |base| base.floor.main >= revision)
+        self.state.base.floor.main >= revision
     }
 
     /// Starts a defragmentation, or restarts the one in progress.

@@ -13,9 +13,9 @@ use base::threads;
 
 use super::Compression;
 use super::encoder::Encoder;
+use super::group::Group;
 use super::value::{CompressedEvent, FieldWriter, saves_enough};
 use crate::error::Error;
-use crate::mvcc::compaction::repack::Group;
 use crate::mvcc::inconsistencies::malformed_record;
 use crate::mvcc::layout::extent::{Dropped, Extent, REPACKED};
 use crate::mvcc::layout::record::{KeyValue, Record, TAG_BYTES, split_at_value};

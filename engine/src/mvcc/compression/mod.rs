@@ -21,6 +21,7 @@
 
 mod dictionaries;
 mod encoder;
+mod group;
 mod job;
 mod retained;
 mod schedule;
@@ -37,7 +38,7 @@ use base::mutants::fault;
 pub(crate) use dictionaries::{LastDictionary, Usage, check_entry};
 pub(crate) use job::{Job, JobDone};
 pub(crate) use retained::Retained;
-pub(crate) use schedule::{Compressor, MAX_BATCH_BYTES, OldDictionaries};
+pub(crate) use schedule::{Compressor, OldDictionaries};
 pub use value::StoredRecord;
 
 use crate::mvcc::Revision;
@@ -119,6 +120,11 @@ impl Progress {
         includes_base: false,
         min_dictionary: 0,
     };
+
+    /// Call it when the store gets a base, to which the sweep moves values that a rewrite has yet to visit.
+    pub(crate) fn include_base(&mut self) {
+        self.includes_base = *self != Progress::NONE;
+    }
 
     pub(crate) fn encode(self) -> [u64; 4] {
         let pass = self.pass as u64 | if self.includes_base { INCLUDES_BASE } else { 0 };

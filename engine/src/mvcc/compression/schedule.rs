@@ -11,19 +11,19 @@ use base::mutants::fault;
 use base::threads::CoreCount;
 
 use super::encoder::Encoder;
+use super::group::Group;
 use super::job::{PartitionDone, PartitionJob};
 use super::{Compression, Job, JobDone, MIN_VALUE_BYTES, Pass, Progress};
 use crate::btree::DiskState;
 use crate::error::Error;
 use crate::limits::EXTENT_MIN_BYTES;
 use crate::mvcc::base::Recoded;
-use crate::mvcc::compaction::repack::Group;
 use crate::mvcc::read::records::revision_of;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
 
 /// The maximum of plain bytes in a job, plus one extent.
-pub(crate) const MAX_BATCH_BYTES: usize = 4 << 20;
+const MAX_BATCH_BYTES: usize = 4 << 20;
 /// After this many jobs in a row whose extents were changed meanwhile, the next job leaves these extents as they are.
 const MAX_RETRIES: u32 = 3;
 
@@ -119,7 +119,7 @@ struct Adoption {
 }
 
 impl Compressor {
-    /// See [`Store::extent_changed`].
+    /// Call it for each extent that is removed or continued.
     pub(crate) fn extent_changed(&mut self, first: Revision) {
         let Some(running) = &mut self.running else { return };
         if running.extents.contains(&first) && !running.changed.contains(&first) {
@@ -157,13 +157,6 @@ impl Compressor {
         }
     }
 
-    /// Call it when the store gets a base, to which the sweep moves values that a rewrite has yet to visit.
-    pub(crate) fn include_base(&mut self) {
-        if self.rewrite.is_some() || self.suspended.is_some() {
-            self.base_from = Some(Vec::new());
-        }
-    }
-
     pub(crate) fn may_use_reserve(&self) -> bool {
         self.replacement.is_some()
     }
@@ -191,7 +184,7 @@ impl Store {
             (Pass::DecompressingRewrite, Some(_)) => Some(Revision::default()),
             (_, None) => None,
             (_, Some(new)) if is_untouched => {
-                let base_bytes = self.state.base.map_or(0, |base| base.data_bytes);
+                let base_bytes = self.state.base.data_bytes;
                 (self.state.history_bytes + base_bytes >= new.min_batch_bytes as u64).then_some(from)
             }
             // A long backlog must not delay the new history, which is still in memory.
@@ -204,7 +197,7 @@ impl Store {
         self.compressor = Compressor {
             settings,
             deferred,
-            base_from: (self.has_base() && includes_base && rewrite_from.is_some()).then(Vec::new),
+            base_from: (includes_base && rewrite_from.is_some()).then(Vec::new),
             next: if rewrite_from.is_some() { end } else { from.min(end) },
             rewrite: rewrite_from.map(|from| from..end),
             min_dictionary,
@@ -255,7 +248,7 @@ impl Store {
         let next = self.end_of_closed_extents();
         let settings = self.compressor.settings.take();
         let rewrite = Some(Revision::default()..next);
-        let base_from = self.has_base().then(Vec::new);
+        let base_from = Some(Vec::new());
         self.compressor =
             Compressor { settings, next, rewrite, base_from, min_dictionary, ..Compressor::default() };
         self.save_progress();
@@ -282,7 +275,7 @@ impl Store {
         self.compressor.replacement =
             Some(Replacement { resumed_at: suspended, has_passed_partition: false, repeated_passes });
         if suspended.is_none() {
-            self.compressor.base_from = self.has_base().then(Vec::new);
+            self.compressor.base_from = Some(Vec::new());
         }
         self.compressor.rewrite = Some(suspended.unwrap_or_default()..self.end_of_closed_extents());
         self.compressor.suspended = None;
@@ -391,7 +384,7 @@ impl Store {
 
     /// The bytes that compression saves in the records that [`Store::data_bytes`] counts. Cheap.
     pub fn saved_bytes(&self) -> u64 {
-        self.state.saved_bytes.saturating_add(self.state.base.map_or(0, |base| base.saved_bytes))
+        self.state.saved_bytes.saturating_add(self.state.base.saved_bytes)
     }
 
     fn end_of_closed_extents(&self) -> Revision {

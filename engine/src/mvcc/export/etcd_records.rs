@@ -27,20 +27,20 @@ pub struct EtcdRecord<'v> {
 
 /// Verified copies of all records of a view, ascending. They are correct however long the caller takes between two.
 pub struct ExportedRecords<'v> {
-    records: CopiedRecords<'v>,
+    records: Box<LayeredRecords<'v>>,
     /// The bump record's revision until it is returned; see [`Store::bump_revision`].
     bump: Option<Revision>,
     /// The current record of `records` is not returned yet, because the bump record came before it.
     is_pending: bool,
-    /// Set in a store with a sorted base.
-    layered: Option<Box<LayeredRecords<'v>>>,
 }
 
-/// The records of a store with a sorted base: the old states, and then the history that is complete.
+/// The old states, and then the history that is complete.
 struct LayeredRecords<'v> {
     contents: Contents<'v>,
     old_states: OldStates,
     old_records: CopiedRecords<'v>,
+    /// From the oldest change on.
+    history: CopiedRecords<'v>,
     /// The revision of the current record, and whether it is a tombstone. `None` at the end.
     current: Option<(Revision, bool)>,
     /// Its bytes.
@@ -55,24 +55,12 @@ const _: () = {
 };
 
 impl View {
-    /// All stored records, for a snapshot or a backup. Obsolete records appear only if
-    /// [`View::exports_obsolete_records`]. A store with a sorted base sorts its old keys, in an eighth of the memory and
-    /// beyond that in a temporary file.
+    /// All records that are not obsolete, for a snapshot or a backup. It sorts the old keys, in an eighth of the memory
+    /// and beyond that in a temporary file.
     pub fn export_records(&self) -> Result<ExportedRecords<'_>, Error> {
         let contents = self.contents();
-        let layered = contents.has_base().then(|| Box::new(LayeredRecords::new(contents)));
-        let from = contents.base().map_or(Revision::default(), |base| base.limit());
-        Ok(ExportedRecords {
-            records: contents.copied_records(from),
-            bump: contents.bump()?,
-            is_pending: false,
-            layered,
-        })
-    }
-
-    /// Whether [`View::export_records`] has records that a compaction has yet to drop. It never has with a sorted base.
-    pub fn exports_obsolete_records(&self) -> bool {
-        !self.contents().has_base() && !self.is_compacted()
+        let records = Box::new(LayeredRecords::new(contents));
+        Ok(ExportedRecords { records, bump: contents.bump()?, is_pending: false })
     }
 
     /// Calls `each` with a verified copy of every entry of a system bucket, in the order of their keys.
@@ -108,26 +96,15 @@ impl ExportedRecords<'_> {
     /// caller that works in [`Steps`] needs this.
     #[inline]
     pub fn prepare(&mut self) -> Result<bool, Error> {
-        self.layered.as_mut().map_or(Ok(false), |layered| layered.prepare())
+        self.records.prepare()
     }
 
     /// The next record.
     pub fn try_next(&mut self) -> Result<Option<EtcdRecord<'_>>, Error> {
-        let advances = !std::mem::take(&mut self.is_pending);
-        let next = match &mut self.layered {
-            Some(layered) => {
-                if advances {
-                    layered.advance(&mut self.records)?;
-                }
-                layered.current()
-            }
-            None => {
-                if advances {
-                    self.records.advance()?;
-                }
-                self.records.current()?.as_ref().map(to_etcd).transpose()?
-            }
-        };
+        if !std::mem::take(&mut self.is_pending) {
+            self.records.advance()?;
+        }
+        let next = self.records.current();
         base::threads::pace_item(next.as_ref().map_or(0, |next| next.stored.len()));
 
         if let Some(revision) = self.bump
@@ -142,7 +119,7 @@ impl ExportedRecords<'_> {
 }
 
 impl Contents<'_> {
-    /// Whether a key has changed after its exported record of `revision`, in a store with a sorted base. Unlike a get, it
+    /// Whether a key has changed after its exported record of `revision`. Unlike a get, it
     /// never reads the base, because each later change has left a head.
     pub fn has_later_change(&self, key: &[u8], revision: Revision) -> Result<bool, Error> {
         let Some(head) = self.head(key)? else { return Ok(false) };
@@ -161,6 +138,7 @@ impl<'v> LayeredRecords<'v> {
             contents,
             old_states: OldStates::new(contents.compact_revision(), revisions, copy),
             old_records: contents.copied_records(Revision::default()),
+            history: contents.copied_records(contents.base().limit()),
             current: None,
             stored: Vec::new(),
             buffer: Vec::new(),
@@ -179,10 +157,9 @@ impl<'v> LayeredRecords<'v> {
         self.current.map(|(revision, tombstone)| EtcdRecord { revision, tombstone, stored: &self.stored })
     }
 
-    /// `history` begins at the oldest change.
-    fn advance(&mut self, history: &mut CopiedRecords<'_>) -> Result<(), Error> {
+    fn advance(&mut self) -> Result<(), Error> {
         while self.prepare()? {}
-        let LayeredRecords { contents, old_states, old_records, current, stored, buffer } = self;
+        let LayeredRecords { contents, old_states, old_records, history, current, stored, buffer } = self;
         if let Some((revision, taken)) = old_states.take(contents, old_records, stored)? {
             let record = StoredRecord { revision, event: stored };
             if matches!(taken, Taken::Summary) && record.plain().is_none() {

@@ -10,7 +10,7 @@
 //! (C, R]. The compaction at R keeps every record of the first part. So only the changes must be hashed before it, and
 //! the first part can follow at any time until the next compaction. The two CRCs are then combined.
 //!
-//! A sorted base has the records up to C in key order. There the walk computes the CRC of each, sorts those by revision
+//! The base has the records up to C in key order. So the walk computes the CRC of each, sorts those by revision
 //! (`old_states.rs`), and combines them.
 //!
 //! Members compare their hashes, so a hash covers only verified copies of the records.
@@ -60,7 +60,7 @@ pub struct HashWalk {
     bytes: u64,
     /// The changes after `compact`, if an earlier walk has hashed them.
     changes: Option<Hashed>,
-    /// The records from `next` up to `compact`, once a view has had a sorted base.
+    /// The records from `next` up to `compact`.
     old_states: Option<Box<OldStates>>,
     /// The records that the hashed changes make obsolete, without the tombstones of `revision`, and those.
     obsolete_records: u64,
@@ -203,9 +203,6 @@ impl Contents<'_> {
     /// Whether any key exists at a revision. Unlike a count, it stops at the first one.
     pub fn has_keys_at(&self, at: i64) -> Result<bool, Error> {
         let all = KeyRange::all();
-        if self.is_latest(at) && !self.has_base() {
-            return Ok(self.count(&all, at)? > 0);
-        }
         let mut keys = self.range(&all, at);
         Ok(keys.try_next()?.is_some())
     }
@@ -238,13 +235,11 @@ impl Contents<'_> {
             return Ok(HashProgress::Overtaken);
         }
 
-        if let Some(base) = self.base() {
-            if walk.next.main <= walk.compact && !self.hash_old_states(walk, max_records)? {
-                return Ok(HashProgress::More);
-            }
-            if walk.next < base.floor && walk.next.main <= walk.end() {
-                return Ok(HashProgress::Overtaken);
-            }
+        if walk.next.main <= walk.compact && !self.hash_old_states(walk, max_records)? {
+            return Ok(HashProgress::More);
+        }
+        if walk.next < self.base().floor && walk.next.main <= walk.end() {
+            return Ok(HashProgress::Overtaken);
         }
 
         let mut contents = *self;
@@ -285,7 +280,7 @@ impl Contents<'_> {
         Ok(if is_full { HashProgress::More } else { HashProgress::Done(walk.result()) })
     }
 
-    /// Does about `max_records` steps toward the records up to the walk's compact revision, in a store with a sorted base.
+    /// Does about `max_records` steps toward the records up to the walk's compact revision.
     /// Returns whether all are hashed.
     fn hash_old_states(&self, walk: &mut HashWalk, max_records: usize) -> Result<bool, Error> {
         let end = Revision::new(walk.compact + 1, 0);

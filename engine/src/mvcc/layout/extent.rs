@@ -35,8 +35,8 @@
 //! directory. The location is valid in an extent that was never repacked, and in its continuation. Such an extent has
 //! the weight `Live`. A repacked extent has the weight `Dead`, so the same view shows that the locations are invalid.
 //!
-//! Dropped records stay in place until the extent is freed or repacked. For an extent with dropped records, the bucket
-//! `dropped` has this value under the same key:
+//! The records that an earlier release has dropped stay in place until the extent is freed or repacked
+//! (`base/upgrade.rs`). For an extent with such records, the bucket `dropped` has this value under the same key:
 //!
 //! ```text
 //! records u32     how many were dropped
@@ -456,19 +456,6 @@ impl ExtentBuilder {
                 && dir_entry(self.first, revision, self.records.len()).is_some())
     }
 
-    /// Whether the remaining records of an extent with `count` records and `bytes` bytes fit in this one too.
-    pub(crate) fn has_space_for(&self, count: usize, bytes: usize, dropped: Option<&Dropped>) -> bool {
-        let dropped_count = dropped.map_or(0, |dropped| dropped.records as usize);
-        let dropped_bytes = dropped.map_or(0, |dropped| dropped.bytes as usize);
-        let added_count = count.saturating_sub(dropped_count);
-        // `bytes` and `dropped_bytes` include directory entries, which `run_bytes` adds itself.
-        let added_bytes = bytes.saturating_sub(dropped_bytes).saturating_sub(added_count * DIR_ENTRY_BYTES);
-
-        let total_count = self.entries.len() + added_count;
-        let total_bytes = self.records.len() + added_bytes;
-        total_count <= EXTENT_MAX_RECORDS && run_bytes(total_count, total_bytes) <= EXTENT_MAX_BYTES
-    }
-
     /// Adds a record that [`ExtentBuilder::accepts`].
     pub(crate) fn push(&mut self, revision: Revision, bytes: &[u8]) {
         if self.entries.is_empty() {
@@ -517,17 +504,13 @@ impl Dropped {
         Some(Dropped { records, bytes, bits: bits.to_vec() })
     }
 
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn encode(&self) -> Vec<u8> {
         [&self.records.to_le_bytes()[..], &self.bytes.to_le_bytes(), &self.bits].concat()
     }
 
     pub(crate) fn has(&self, index: usize) -> bool {
         self.bits.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
-    }
-
-    /// Whether the dropped records are more than `percent` percent of `bytes`.
-    pub(crate) fn exceeds_percent(&self, percent: u8, bytes: usize) -> bool {
-        u64::from(self.bytes) * 100 > bytes as u64 * u64::from(percent)
     }
 
     /// Whether the counts are those of the marked records of `extent`, and at least one of its records remains.
@@ -543,19 +526,13 @@ impl Dropped {
         count == self.records as usize && bytes == self.bytes as usize && count < extent.len()
     }
 
-    /// Marks a record of `bytes` bytes as dropped. Returns false if it already was.
-    pub(crate) fn add(&mut self, index: usize, bytes: usize) -> bool {
-        if self.has(index) {
-            return false;
-        }
-        if self.bits.len() <= index / 8 {
-            self.bits.resize(index / 8 + 1, 0);
-        }
+    /// Marks a record of `bytes` bytes as dropped.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn add(&mut self, index: usize, bytes: usize) {
+        self.bits.resize(self.bits.len().max(index / 8 + 1), 0);
         self.bits[index / 8] |= 1 << (index % 8);
         self.records += 1;
-        // The old sum came from disk and may be corrupt. That is detected where sums are compared.
-        self.bytes = self.bytes.saturating_add(u32::try_from(bytes).expect("records are below 4 GiB"));
-        true
+        self.bytes += bytes as u32;
     }
 }
 

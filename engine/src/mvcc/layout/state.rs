@@ -5,32 +5,33 @@
 //! | 0 | 4 | version |
 //! | 4 | 8 | revision |
 //! | 12 | 8 | compact revision |
-//! | 20 | 8 + 8 | position of the compaction's scan: main and sub revision |
+//! | 20 | 8 + 8 | unused: the revision after the compact one, and 0 |
 //! | 36 | 8 + 8 | applied index, and its term |
-//! | 52 | 8 + 8 | position of the compaction's repacking: main and sub revision |
+//! | 52 | 8 + 8 | unused: the highest main and sub revision |
 //! | 68 | 8 | dropped bytes |
 //! | 76 | 8 | history bytes |
 //! | 84 | 8 | saved bytes |
-//! | 92 | 8 | flags: 1 for long keys, 2 for users, 4 for compressed values |
+//! | 92 | 8 | flags: 1 for long keys, 4 for compressed values; 2 is unused |
 //! | 100 | 8 + 8 + 8 | recent records: main and sub revision of the first, and their bytes |
 //! | 124 | 4 x 8 | progress of compression: main and sub revision, pass, minimum dictionary |
 //! | 156 | 7 x 8 | sorted base: start of the history, the floor (2 x 8), last blind put, next run, bytes, saved bytes |
-//! | 212 | 3 x 8 | with a base: pages of the longest key, least number of such keys, bytes of keys to copy |
-//! | 236 | 8 | with a base: bytes of the records that were replaced before the first compaction |
+//! | 212 | 3 x 8 | pages of the longest key, least number of such keys, bytes of keys to copy |
+//! | 236 | 8 | bytes of the records that were replaced before the first compaction |
 //! | 244 | 8 + 4 | the compact revision of the last erasure, and since when a later one waits |
 //!
 //! Numbers are little endian, and the fields fill the user meta. A new store is all zero.
 //!
-//! The version is the lowest that keeps older releases from misreading the store:
+//! The version is 7. Earlier ones have no base, and `base/upgrade.rs` gives them one when they are opened:
 //!
-//! - It is 3 at first.
-//! - It is 4 after the first long key, because older releases would treat labels (`long_keys.rs`) as keys.
-//! - It is 5 after the first user or role, because older releases would not enforce authentication.
-//! - It is 6 while any value is compressed. Only then are the saved bytes, the flags and the recent records used.
-//! - It is 7 in a store with a sorted base.
+//! | version | the store |
+//! |---|---|
+//! | 3 | has no long keys |
+//! | 4, 5 | may have long keys |
+//! | 6 | has compressed values, and the flags tell whether it may have long keys |
 //!
-//! Older releases write zero for the history bytes, which are then counted when the store is opened. They also ignore
-//! the progress and write zeros, which start compression from the beginning. Zeros also mean that nothing is erased.
+//! They use the two unused fields for the progress of their compaction, whose rest is left to the sweep. The oldest have
+//! zeros for the history bytes, which are then counted. Zeros also start compression from the beginning, and mean that
+//! nothing is erased.
 
 use crate::btree::UserMeta;
 use crate::error::Error;
@@ -62,16 +63,10 @@ pub struct Erased {
 pub(crate) const FIRST_REVISION: i64 = 1;
 pub(crate) const NEVER_COMPACTED: i64 = -1;
 
-/// Heads include the location of the newest record.
-const VERSION: u32 = 3;
-/// Version 3, and the store may have long keys.
+const VERSION: u32 = 7;
+const OLDEST_VERSION: u32 = 3;
 const VERSION_WITH_LONG_KEYS: u32 = 4;
-/// Version 4, and the store may have users and roles.
-const VERSION_WITH_USERS: u32 = 5;
-/// Version 5, and the store has compressed values.
 const VERSION_WITH_COMPRESSION: u32 = 6;
-/// The store has a sorted base, and the flags tell the rest.
-const VERSION_WITH_BASE: u32 = 7;
 
 /// Every field between the version and the last one consists of words of this size.
 const WORD_BYTES: usize = size_of::<u64>();
@@ -106,7 +101,6 @@ const WAITING_SINCE_AT: usize = 252;
 
 // The bits of the flags.
 const HAS_LONG_KEYS: u64 = 1;
-const HAS_USERS: u64 = 2;
 const HAS_COMPRESSED_VALUES: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,12 +109,8 @@ pub(crate) struct State {
     pub(crate) revision: i64,
     /// Reads below this revision are rejected, because their records may have been dropped.
     pub(crate) compact: i64,
-    /// The next record that compaction scans; above `compact` when the scan is finished.
-    pub(crate) scan: Revision,
     pub(crate) applied: Applied,
-    /// The next extent that compaction may repack; [`Revision::END`] if none remains.
-    pub(crate) repack: Revision,
-    /// Bytes of dropped records that still occupy their extents.
+    /// Bytes of the records that an earlier release has dropped, and that still occupy their extents.
     pub(crate) dropped_bytes: u64,
     /// Bytes of the records that are not dropped, with their directory entries, before compression.
     pub(crate) history_bytes: u64,
@@ -133,10 +123,7 @@ pub(crate) struct State {
     pub(crate) progress: Progress,
     /// Whether a long key was ever put.
     pub(crate) long_keys: bool,
-    /// Whether a user or a role was ever stored.
-    pub(crate) users: bool,
-    /// With a base, compaction neither scans nor repacks.
-    pub(crate) base: Option<BaseState>,
+    pub(crate) base: BaseState,
     pub(crate) erased: Erased,
 }
 
@@ -144,9 +131,7 @@ impl State {
     pub(crate) const NEW: State = State {
         revision: FIRST_REVISION,
         compact: NEVER_COMPACTED,
-        scan: Revision { main: 0, sub: 0 },
         applied: Applied { index: 0, term: 0 },
-        repack: Revision::END,
         dropped_bytes: 0,
         history_bytes: 0,
         saved_bytes: 0,
@@ -154,18 +139,9 @@ impl State {
         recent: Recent::NONE,
         progress: Progress::NONE,
         long_keys: false,
-        users: false,
-        base: None,
+        base: BaseState::EMPTY,
         erased: Erased { compact_revision: 0, waiting_since: 0 },
     };
-
-    pub(crate) fn compaction_pending(&self) -> bool {
-        self.scan_pending() || self.repack != Revision::END
-    }
-
-    pub(crate) fn scan_pending(&self) -> bool {
-        self.scan.main <= self.compact
-    }
 
     /// Updates the total when the dropped bytes of the extent at `first` change from `before` to `after`. The inputs
     /// come from disk and may be inconsistent despite valid checksums. That is an error, and changes nothing.
@@ -188,13 +164,13 @@ impl State {
 
     pub(crate) fn encode(&self) -> UserMeta {
         let mut meta: UserMeta = [0; _];
-        put_field(&mut meta, VERSION_AT, self.version().to_le_bytes());
+        put_field(&mut meta, VERSION_AT, VERSION.to_le_bytes());
         put_word(&mut meta, REVISION_AT, self.revision as u64);
         put_word(&mut meta, COMPACT_AT, self.compact as u64);
-        put_revision(&mut meta, SCAN_AT, self.scan);
+        put_revision(&mut meta, SCAN_AT, Revision::new(self.compact.saturating_add(1), 0));
         put_word(&mut meta, APPLIED_INDEX_AT, self.applied.index);
         put_word(&mut meta, APPLIED_TERM_AT, self.applied.term);
-        put_revision(&mut meta, REPACK_AT, self.repack);
+        put_revision(&mut meta, REPACK_AT, Revision::END);
         put_word(&mut meta, DROPPED_BYTES_AT, self.dropped_bytes);
         put_word(&mut meta, HISTORY_BYTES_AT, self.history_bytes);
         put_word(&mut meta, SAVED_BYTES_AT, self.saved_bytes);
@@ -206,49 +182,28 @@ impl State {
         }
         put_word(&mut meta, ERASED_REVISION_AT, self.erased.compact_revision as u64);
         put_field(&mut meta, WAITING_SINCE_AT, self.erased.waiting_since.to_le_bytes());
-        if let Some(base) = &self.base {
-            put_word(&mut meta, HISTORY_FROM_AT, base.history_from as u64);
-            put_revision(&mut meta, FLOOR_AT, base.floor);
-            put_word(&mut meta, LAST_BLIND_PUT_AT, base.last_blind_put as u64);
-            put_word(&mut meta, NEXT_RUN_AT, base.next_run);
-            put_word(&mut meta, LONGEST_KEY_PAGES_AT, base.longest_keys.pages);
-            put_word(&mut meta, LONGEST_KEYS_AT, base.longest_keys.count);
-            put_word(&mut meta, COPIED_KEY_BYTES_AT, base.copied_key_bytes);
-            put_word(&mut meta, REPLACED_BYTES_AT, base.replaced_bytes);
-            put_word(&mut meta, BASE_BYTES_AT, base.data_bytes);
-            put_word(&mut meta, BASE_SAVED_BYTES_AT, base.saved_bytes);
-        }
+        let base = &self.base;
+        put_word(&mut meta, HISTORY_FROM_AT, base.history_from as u64);
+        put_revision(&mut meta, FLOOR_AT, base.floor);
+        put_word(&mut meta, LAST_BLIND_PUT_AT, base.last_blind_put as u64);
+        put_word(&mut meta, NEXT_RUN_AT, base.next_run);
+        put_word(&mut meta, LONGEST_KEY_PAGES_AT, base.longest_keys.pages);
+        put_word(&mut meta, LONGEST_KEYS_AT, base.longest_keys.count);
+        put_word(&mut meta, COPIED_KEY_BYTES_AT, base.copied_key_bytes);
+        put_word(&mut meta, REPLACED_BYTES_AT, base.replaced_bytes);
+        put_word(&mut meta, BASE_BYTES_AT, base.data_bytes);
+        put_word(&mut meta, BASE_SAVED_BYTES_AT, base.saved_bytes);
         meta
     }
 
-    fn version(&self) -> u32 {
-        if self.base.is_some() {
-            VERSION_WITH_BASE
-        } else if self.compressed {
-            VERSION_WITH_COMPRESSION
-        } else if self.users {
-            VERSION_WITH_USERS
-        } else if self.long_keys {
-            VERSION_WITH_LONG_KEYS
-        } else {
-            VERSION
-        }
+    fn flags(&self) -> u64 {
+        (if self.long_keys { HAS_LONG_KEYS } else { 0 })
+            | if self.compressed { HAS_COMPRESSED_VALUES } else { 0 }
     }
 
-    /// Versions 6 and 7 do not tell whether the store has long keys or users, so the flags do.
-    fn flags(&self) -> u64 {
-        let has_flags = self.version() >= VERSION_WITH_COMPRESSION;
-        let mut flags = 0;
-        if self.base.is_some() && self.compressed {
-            flags |= HAS_COMPRESSED_VALUES;
-        }
-        if has_flags && self.long_keys {
-            flags |= HAS_LONG_KEYS;
-        }
-        if has_flags && self.users {
-            flags |= HAS_USERS;
-        }
-        flags
+    /// Whether [`State::decode`] returns a state that only [`Store::upgrade`](crate::Store::upgrade) completes.
+    pub(crate) fn needs_upgrade(meta: &UserMeta) -> bool {
+        (OLDEST_VERSION..VERSION).contains(&u32::from_le_bytes(field_at(meta, VERSION_AT)))
     }
 
     pub(crate) fn decode(meta: &UserMeta) -> Result<State, Error> {
@@ -256,11 +211,11 @@ impl State {
             return Ok(State::NEW);
         }
         let version = u32::from_le_bytes(field_at(meta, VERSION_AT));
-        if version > VERSION_WITH_BASE {
-            return Err(Error::NewerFormat { found: version, supported: VERSION_WITH_BASE });
+        if version > VERSION {
+            return Err(Error::NewerFormat { found: version, supported: VERSION });
         }
-        if version < VERSION {
-            return Err(Error::OlderFormat { found: version, supported: VERSION });
+        if version < OLDEST_VERSION {
+            return Err(Error::OlderFormat { found: version, supported: OLDEST_VERSION });
         }
 
         let progress_words = std::array::from_fn(|index| word_at(meta, PROGRESS_AT + index * WORD_BYTES));
@@ -269,27 +224,16 @@ impl State {
         };
         let flags = word_at(meta, FLAGS_AT);
         let has_flags = version >= VERSION_WITH_COMPRESSION;
-        let base = (version == VERSION_WITH_BASE).then(|| BaseState {
-            history_from: word_at(meta, HISTORY_FROM_AT) as i64,
-            floor: revision_at(meta, FLOOR_AT),
-            last_blind_put: word_at(meta, LAST_BLIND_PUT_AT) as i64,
-            next_run: word_at(meta, NEXT_RUN_AT),
-            longest_keys: LongestKeys::new(
-                word_at(meta, LONGEST_KEY_PAGES_AT),
-                word_at(meta, LONGEST_KEYS_AT),
-            ),
-            copied_key_bytes: word_at(meta, COPIED_KEY_BYTES_AT),
-            replaced_bytes: word_at(meta, REPLACED_BYTES_AT),
-            data_bytes: word_at(meta, BASE_BYTES_AT),
-            saved_bytes: word_at(meta, BASE_SAVED_BYTES_AT),
-        });
-        let compressed = if base.is_some() { flags & HAS_COMPRESSED_VALUES != 0 } else { has_flags };
+        let compact = word_at(meta, COMPACT_AT) as i64;
+        let (base, compressed) = if version == VERSION {
+            (base_at(meta), flags & HAS_COMPRESSED_VALUES != 0)
+        } else {
+            (BaseState { history_from: compact.max(0), ..BaseState::EMPTY }, has_flags)
+        };
         let state = State {
             revision: word_at(meta, REVISION_AT) as i64,
-            compact: word_at(meta, COMPACT_AT) as i64,
-            scan: revision_at(meta, SCAN_AT),
+            compact,
             applied: Applied { index: word_at(meta, APPLIED_INDEX_AT), term: word_at(meta, APPLIED_TERM_AT) },
-            repack: revision_at(meta, REPACK_AT),
             dropped_bytes: word_at(meta, DROPPED_BYTES_AT),
             history_bytes: word_at(meta, HISTORY_BYTES_AT),
             saved_bytes: word_at(meta, SAVED_BYTES_AT),
@@ -297,7 +241,6 @@ impl State {
             recent: Recent { from: revision_at(meta, RECENT_FROM_AT), bytes: word_at(meta, RECENT_BYTES_AT) },
             progress,
             long_keys: if has_flags { flags & HAS_LONG_KEYS != 0 } else { version >= VERSION_WITH_LONG_KEYS },
-            users: if has_flags { flags & HAS_USERS != 0 } else { version == VERSION_WITH_USERS },
             base,
             erased: Erased {
                 compact_revision: word_at(meta, ERASED_REVISION_AT) as i64,
@@ -312,20 +255,28 @@ impl State {
     }
 
     fn has_valid_revisions(&self) -> bool {
-        let lowest = Revision::new(0, 0);
+        let base = &self.base;
         self.revision >= FIRST_REVISION
             && (NEVER_COMPACTED..=self.revision).contains(&self.compact)
-            && self.scan >= lowest
-            && self.recent.from >= lowest
-            && self.repack >= lowest
-            && self.scan.main <= self.compact.saturating_add(1)
-            && self.base.is_none_or(|base| {
-                let starts = self.compact.max(0)..=self.compact.saturating_add(1);
-                starts.contains(&base.history_from)
-                    && base.floor.main >= 0
-                    && base.floor.sub >= 0
-                    && base.floor <= base.limit()
-            })
+            && self.recent.from >= Revision::new(0, 0)
+            && (self.compact.max(0)..=self.compact.saturating_add(1)).contains(&base.history_from)
+            && base.floor.main >= 0
+            && base.floor.sub >= 0
+            && base.floor <= base.limit()
+    }
+}
+
+fn base_at(meta: &UserMeta) -> BaseState {
+    BaseState {
+        history_from: word_at(meta, HISTORY_FROM_AT) as i64,
+        floor: revision_at(meta, FLOOR_AT),
+        last_blind_put: word_at(meta, LAST_BLIND_PUT_AT) as i64,
+        next_run: word_at(meta, NEXT_RUN_AT),
+        longest_keys: LongestKeys::new(word_at(meta, LONGEST_KEY_PAGES_AT), word_at(meta, LONGEST_KEYS_AT)),
+        copied_key_bytes: word_at(meta, COPIED_KEY_BYTES_AT),
+        replaced_bytes: word_at(meta, REPLACED_BYTES_AT),
+        data_bytes: word_at(meta, BASE_BYTES_AT),
+        saved_bytes: word_at(meta, BASE_SAVED_BYTES_AT),
     }
 }
 
@@ -376,63 +327,82 @@ mod tests {
         assert!(matches!(state.update_dropped_bytes(first, 1, 2), Err(Error::Inconsistent { .. })));
     }
 
-    #[test]
-    fn matches_the_documented_layout() {
-        let state = State {
+    fn meta_of(version: u32, words: &[u64]) -> UserMeta {
+        let mut bytes = version.to_le_bytes().to_vec();
+        bytes.extend(words.iter().flat_map(|word| word.to_le_bytes()));
+        bytes.resize(size_of::<UserMeta>(), 0);
+        bytes.try_into().unwrap()
+    }
+
+    fn example() -> State {
+        State {
             revision: 900,
             compact: 450,
-            scan: Revision::new(17, 4),
             applied: Applied { index: 5000, term: 7 },
-            repack: Revision::new(99, 5),
             dropped_bytes: 11,
             history_bytes: 12,
             saved_bytes: 13,
             compressed: true,
             recent: Recent { from: Revision::new(451, 6), bytes: 14 },
             progress: Progress::decode([500, 8, 1, 9]).unwrap(),
-            long_keys: false,
-            users: true,
-            ..State::NEW
-        };
-        let mut expected = 6_u32.to_le_bytes().to_vec();
-        for word in [900_u64, 450, 17, 4, 5000, 7, 99, 5, 11, 12, 13, 2, 451, 6, 14, 500, 8, 1, 9] {
-            expected.extend(word.to_le_bytes());
+            long_keys: true,
+            base: BaseState {
+                history_from: 450,
+                floor: Revision::new(300, 2),
+                last_blind_put: 15,
+                next_run: 16,
+                data_bytes: 17,
+                saved_bytes: 18,
+                longest_keys: LongestKeys::new(19, 20),
+                copied_key_bytes: 21,
+                replaced_bytes: 22,
+            },
+            erased: Erased { compact_revision: 23, waiting_since: 0 },
         }
-        expected.resize(size_of::<UserMeta>(), 0);
-        assert_eq!(state.encode()[..], expected);
+    }
+
+    #[test]
+    fn matches_the_documented_layout() {
+        let Revision { main, sub } = Revision::END;
+        let young =
+            [900, 450, 451, 0, 5000, 7, main as u64, sub as u64, 11, 12, 13, 5, 451, 6, 14, 500, 8, 1, 9];
+        let base = [450, 300, 2, 15, 16, 17, 18, 19, 20, 21, 22];
+        assert_eq!(example().encode(), meta_of(7, &[&young[..], &base, &[23]].concat()));
+    }
+
+    #[test]
+    fn an_earlier_version_has_an_empty_base_at_its_compact_revision() {
+        for (version, flags, long_keys) in
+            [(3, 0, false), (4, 0, true), (5, 0, true), (6, 2, false), (6, 1, true)]
+        {
+            let meta = meta_of(version, &[900, 450, 17, 4, 5000, 7, 99, 5, 11, 12, 0, flags]);
+            let expected = State {
+                revision: 900,
+                compact: 450,
+                applied: Applied { index: 5000, term: 7 },
+                dropped_bytes: 11,
+                history_bytes: 12,
+                compressed: version == 6,
+                long_keys,
+                base: BaseState { history_from: 450, ..BaseState::EMPTY },
+                ..State::NEW
+            };
+            assert_eq!(State::decode(&meta).unwrap(), expected);
+            assert!(State::needs_upgrade(&meta) && !State::needs_upgrade(&expected.encode()));
+        }
     }
 
     #[test]
     fn round_trips_and_rejects_invalid_states() {
         assert_eq!(State::decode(&[0; _]).unwrap(), State::NEW);
-        let state = State {
-            revision: 900,
-            compact: 450,
-            scan: Revision::new(17, 3),
-            applied: Applied { index: 5000, term: 7 },
-            repack: Revision::new(99, 1),
-            dropped_bytes: 123_456,
-            history_bytes: 654_321,
-            ..State::NEW
-        };
-        assert_eq!(State::decode(&state.encode()).unwrap(), state);
-        assert_eq!(state.encode()[0], 3, "releases without long keys can read it");
-        let long = State { long_keys: true, ..state };
-        assert_eq!(State::decode(&long.encode()).unwrap(), long);
-        assert_eq!(long.encode()[0], 4, "releases without long keys reject it");
-        let users = State { users: true, ..long };
-        assert_eq!(State::decode(&users.encode()).unwrap(), users);
-        assert_eq!(State { long_keys: false, ..users }.encode()[0], 5, "releases without users reject it");
-        assert_eq!(State::decode(&State::NEW.encode()).unwrap(), State::NEW);
+        let state = example();
+        for valid in
+            [State::NEW, state, State { long_keys: false, ..state }, State { compressed: false, ..state }]
+        {
+            assert_eq!(State::decode(&valid.encode()).unwrap(), valid);
+        }
         assert!(State::decode(&State { compact: 901, ..state }.encode()).is_err());
         assert!(State::decode(&State { revision: 0, ..state }.encode()).is_err());
-        for plain in [state, long, users] {
-            let recent = Recent { from: Revision::new(451, 2), bytes: 8000 };
-            let progress = Progress::decode([500, 1, 2, 9]).unwrap();
-            let compressed = State { compressed: true, saved_bytes: 7, recent, progress, ..plain };
-            assert_eq!(State::decode(&compressed.encode()).unwrap(), compressed);
-            assert_eq!(compressed.encode()[0], 6, "releases without compression reject it");
-        }
         let mut newer = state.encode();
         newer[0] = 8;
         assert!(matches!(State::decode(&newer), Err(Error::NewerFormat { found: 8, supported: 7 })));

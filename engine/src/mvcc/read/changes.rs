@@ -1,5 +1,7 @@
 //! Stored changes in revision order, for a watcher that catches up.
 
+use base::mutants::fault;
+
 use super::contents::Contents;
 use super::key_state::{KeyState, Stored};
 use super::records::{Records, record_in};
@@ -115,6 +117,12 @@ impl<'v> Changes<'v> {
     pub fn try_next(&mut self) -> Result<Option<ChangeRef<'v>>, Error> {
         let Some(record) = self.records.try_next()? else { return Ok(None) };
         let revision = record.revision;
+        fault!(
+            Mutant::TombstoneCompacted,
+            if record.is_tombstone() && revision.main == self.contents.compact_revision() {
+                return self.try_next();
+            }
+        );
         let key = record.key().ok_or_else(|| inconsistent(format_args!("{revision:?} has no key")))?;
         let kind = if record.is_tombstone() { ChangeKind::Delete } else { ChangeKind::Put };
         Ok(Some(ChangeRef { revision, kind, key, record: record.as_stored(), with_links: record }))

@@ -235,25 +235,19 @@ impl<'v> Contents<'v> {
         Ok(())
     }
 
-    /// `None` in a store without a sorted base.
     #[inline]
-    pub(crate) fn base(&self) -> Option<&'v BaseState> {
-        self.state.base.as_ref()
-    }
-
-    /// Whether the store has a sorted base.
-    pub fn has_base(&self) -> bool {
-        self.state.base.is_some()
+    pub(crate) fn base(&self) -> &'v BaseState {
+        &self.state.base
     }
 
     /// The size of the records that later changes have replaced. It is known only until the first compaction.
     pub fn replaced_bytes(&self) -> Option<u64> {
-        self.base().filter(|base| base.history_from == 0).map(|base| base.replaced_bytes)
+        (self.base().history_from == 0).then_some(self.base().replaced_bytes)
     }
 
     /// The oldest revision whose changes can be read. It is above the compact revision after a direct load.
     pub fn oldest_change(&self) -> i64 {
-        self.base().map_or(self.state.compact, |base| base.history_from)
+        self.base().history_from
     }
 
     /// Bytes of dropped records that still occupy their extents.
@@ -268,7 +262,7 @@ impl<'v> Contents<'v> {
     /// An upper bound for the total length of any `keys` different keys.
     pub fn max_key_bytes(&self, keys: u64) -> u64 {
         let young = self.state.history_bytes.saturating_sub(self.state.saved_bytes);
-        let stored = young.saturating_add(self.base().map_or(0, |base| base.data_bytes));
+        let stored = young.saturating_add(self.base().data_bytes);
         if self.state.long_keys { stored } else { stored.min(keys.saturating_mul(MAX_KEY_BYTES as u64)) }
     }
 
@@ -370,20 +364,10 @@ impl<'v> Contents<'v> {
     }
 
     /// The record of a key with this head, which is from these contents. A caller that collects heads can so read only
-    /// the records that it needs in the end. `key` is used only if the store [has a base](Contents::has_base).
+    /// the records that it needs in the end.
     pub fn record_of_head(&self, key: &[u8], head: &Head) -> Result<StoredRecord<'v>, Error> {
-        if self.has_base() {
-            let item = self.get(key, head.modified.max(self.compact_revision()))?;
-            return item
-                .filter(|item| item.head == *head)
-                .ok_or_else(|| misplaced_record(head))?
-                .stored_record();
-        }
-        let record = self.record(head.revision())?;
-        match Event::parse(record.event(), head.modified) {
-            Some(_) if !record.is_tombstone() => Ok(record.as_stored()),
-            _ => Err(misplaced_record(head)),
-        }
+        let item = self.get(key, head.modified.max(self.compact_revision()))?;
+        item.filter(|item| item.head == *head).ok_or_else(|| misplaced_record(head))?.stored_record()
     }
 
     /// A record that must exist.

@@ -1,6 +1,7 @@
 //! The number of keys in a range.
 //!
-//! At the current revision the branches of the bucket `keys` have the count. For an older one there are two methods:
+//! At the current revision the branches of the bucket `keys` and the partitions of the base have the count. For an older
+//! one there are two methods:
 //!
 //! - *By changes*: correct the current count by the later creations and deletions. This reads all later history, with
 //!   the values of all keys.
@@ -39,7 +40,7 @@ impl<'v> Contents<'v> {
             return Ok(0);
         }
         if range.end == End::Single {
-            return self.count_key(&range.start, at);
+            return Ok(self.state_of(&range.start, at, Numbers::Unused)?.is_some().into());
         }
         let labeled;
         let entries = if range.is_long() {
@@ -50,21 +51,15 @@ impl<'v> Contents<'v> {
         };
 
         let (from, to) = entries.bounds();
-        let heads = self.bucket(schema::KEYS).count(from, to)?;
-        let (mut now, mut live_heads, mut in_base) = (heads, heads, 0);
-        if self.base().is_some() {
-            let BaseCount { weight, inexact } = self.count_base(range)?;
-            let (live, shadowing) = Weight::split(heads);
-            (now, live_heads, in_base) =
-                (live.wrapping_sub(shadowing).wrapping_add_signed(weight), live, weight);
-            if !inexact.is_empty() && !self.is_latest(at) {
-                return self.count_one_by_one(range, at);
-            }
-            for part in &inexact {
-                now = now
-                    .wrapping_add_signed(-self.max_count(part)?)
-                    .wrapping_add(self.count_one_by_one(part, 0)?);
-            }
+        let (live_heads, shadowing) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
+        let BaseCount { weight: in_base, inexact } = self.count_base(range)?;
+        if !inexact.is_empty() && !self.is_latest(at) {
+            return self.count_one_by_one(range, at);
+        }
+        let mut now = live_heads.wrapping_sub(shadowing).wrapping_add_signed(in_base);
+        for part in &inexact {
+            now =
+                now.wrapping_add_signed(-self.max_count(part)?).wrapping_add(self.count_one_by_one(part, 0)?);
         }
         if self.is_latest(at) {
             return Ok(now);
@@ -82,23 +77,10 @@ impl<'v> Contents<'v> {
 
     /// At least the number of keys in a range at the current revision. Unlike [`Contents::count`], it never reads them.
     pub fn count_at_most(&self, range: &KeyRange) -> Result<u64, Error> {
-        if self.base().is_none() || range.is_empty() || range.end == End::Single {
+        if range.is_empty() || range.end == End::Single {
             return self.count(range, 0);
         }
         Ok(self.max_count(range)?.max(0).cast_unsigned())
-    }
-
-    fn count_key(&self, key: &[u8], at: i64) -> Result<u64, Error> {
-        if self.base().is_some() {
-            return Ok(self.state_of(key, at, Numbers::Unused)?.is_some().into());
-        }
-        let Some(head) = self.head(key)? else { return Ok(0) };
-        let (newest, rest) = Newest::decode(head).ok_or_else(|| malformed_head(key))?;
-        let existed = match newest.existed_at(rest, at) {
-            Some(existed) => existed,
-            None => self.existed(head, at)?,
-        };
-        Ok(u64::from(existed))
     }
 
     /// Starts with the current count `now`, and undoes the creations and deletions after `at`.

@@ -4,7 +4,6 @@
 //! All of those depend on the timing of maintenance, or have no counterpart in etcd's file.
 
 use super::records::{record_in, revision_of};
-use crate::btree::{Cursor, Tree};
 use crate::error::Error;
 use crate::mvcc::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};
 use crate::mvcc::layout::record::Record;
@@ -15,7 +14,7 @@ use crate::schema;
 /// The bytes that a lease counts: a little less than it takes in etcd's file.
 const LEASE_BYTES: u64 = 32;
 
-/// The size before compression of the records that compaction has not scanned yet. The lengths of compressed extents
+/// The size before compression of the records that the sweep has not passed yet. The lengths of compressed extents
 /// do not show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Recent {
@@ -182,21 +181,11 @@ impl Contents<'_> {
     }
 }
 
-/// Counts [`State::history_bytes`] in a tree without an open extent. Reads one page per hundred extents.
-pub(in crate::mvcc) fn count_history_bytes(tree: &Tree, state: &State) -> Result<u64, Error> {
-    let mut cursor = Cursor::new(tree.bucket(schema::REVISIONS));
-    let mut bytes = 0;
-    let mut found = cursor.first()?;
-    while found {
-        bytes += cursor.value_len().saturating_sub(EXTENT_HEADER_BYTES) as u64;
-        found = cursor.next()?;
-    }
-    Ok(bytes.saturating_sub(state.dropped_bytes).saturating_add(state.saved_bytes))
-}
-
 pub(in crate::mvcc) fn data_bytes(state: &State, leases: u64) -> u64 {
-    let base_bytes = state.base.map_or(0, |base| base.data_bytes);
-    state.history_bytes.saturating_add(base_bytes).saturating_add(leases.saturating_mul(LEASE_BYTES))
+    state
+        .history_bytes
+        .saturating_add(state.base.data_bytes)
+        .saturating_add(leases.saturating_mul(LEASE_BYTES))
 }
 
 #[cfg(test)]
@@ -227,7 +216,7 @@ mod tests {
         let file: Arc<dyn File> = Arc::new(memory_file());
         let open = || Store::open(Arc::clone(&file), Options::default()).unwrap();
         let mut store = open();
-        for round in 0..30 {
+        for round in 0..5 {
             for _ in 0..60 {
                 let key = [rng.random_range(0..40)];
                 let mut write = store.begin();
@@ -237,17 +226,21 @@ mod tests {
                 }
                 write.finish().unwrap();
             }
-            if round % 3 > 0 {
+            let mut scanned = 0;
+            if round == 4 {
                 store.compact(store.revision() - 10).unwrap();
-                (0..rng.random_range(1..40)).for_each(|_| _ = store.compact_slice(8).unwrap());
+                scanned = i64::MAX;
             }
+            store.close_as_earlier_release(scanned).unwrap();
+            store = open();
             let counted = store.data_bytes();
-            store.state.history_bytes = 0;
-            store.checkpoint_now().unwrap();
             // etcd's file has a 17-byte key and a 16-byte header for each record.
             let (bytes, records) = exported(&store);
             assert!((bytes..bytes + 33 * records).contains(&counted), "round {round}: {counted} for {bytes}");
-            store = open();
+
+            // The oldest releases store zero.
+            store.state.history_bytes = 0;
+            store.upgrade().unwrap();
             assert_eq!(store.data_bytes(), counted, "round {round}");
             assert_eq!(store.reader().view().data_bytes(), counted, "round {round}");
         }

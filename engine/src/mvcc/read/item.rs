@@ -280,7 +280,8 @@ mod tests {
             }
         }
         checkpoint(&mut store);
-        store.compact(store.revision()).unwrap();
+        // The sweep ends within the last extent, which is copied without the earlier records.
+        store.compact(store.revision() - 30).unwrap();
         while store.compaction_pending() {
             store.compact_slice(64).unwrap();
         }

@@ -7,7 +7,6 @@ use std::ops::ControlFlow;
 
 use super::contents::Contents;
 use super::records::first_of;
-use crate::btree::{Direction, Skip};
 use crate::error::Error;
 use crate::mmap::prefetch;
 use crate::mvcc::base::Numbers;
@@ -18,11 +17,11 @@ use crate::mvcc::layout::extent::Extent;
 use crate::mvcc::layout::head::{Newest, SKIP_WIDTH, level_of};
 use crate::mvcc::layout::record::{FLAGS_BYTES, KeyValue, Record, TAG_BYTES};
 use crate::mvcc::layout::varint;
-use crate::mvcc::{End, Head, KeyRange, Revision, StoredRecord};
+use crate::mvcc::{Head, KeyRange, Revision, StoredRecord};
 use crate::schema;
 
-/// The keys whose records are read from the device together.
-const FETCH_KEYS: usize = 32;
+/// The heads whose records are read from the device together.
+const FETCH_HEADS: usize = 32;
 /// The changes whose previous records are looked up together.
 const CHANGES_PER_BATCH: usize = 16;
 /// The links, the key and the length of the value usually lie within these bytes of a record.
@@ -61,53 +60,48 @@ impl<'v> Contents<'v> {
         bytes_of: impl Fn(&Self, Entry<'v>) -> Result<Option<i64>, Error>,
         mut each: impl FnMut(&[u8], KeySizes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Error> {
-        if self.has_base() {
-            return self.for_scan().visit_layers(range, |LayeredKey { key, head, entry }| {
-                let sizes = match head {
-                    Some(head) => sizes_of(self, key, head)?,
-                    None => {
-                        let live_bytes = entry.map_or(Ok(None), |entry| bytes_of(self, entry))?;
-                        KeySizes {
-                            keys: i64::from(live_bytes.is_some()),
-                            live_bytes: live_bytes.unwrap_or(0),
-                            history_bytes: 0,
-                        }
+        let mut heads = 0_usize;
+        self.for_scan().visit_layers(range, |LayeredKey { key, head, entry }| {
+            let sizes = match head {
+                Some(head) => {
+                    if heads.is_multiple_of(FETCH_HEADS) && self.is_cold() {
+                        self.fetch_for_heads(key, range, &sizes_of)?;
                     }
-                };
-                Ok(if sizes == KeySizes::default() { ControlFlow::Continue(()) } else { each(key, sizes) })
-            });
-        }
-        let range = if range.is_long() { self.tree_range_of(range)? } else { range.clone() };
-        let mut cursor = self.cursor(schema::KEYS);
-        let mut tree_key = Vec::new();
-        let mut found = !range.is_empty() && cursor.seek(&range.start)?;
-        while found && let Some((leaf, first)) = cursor.leaf() {
-            let end = match &range.end {
-                End::Single => leaf.search(&range.start).map_or(first, |found| found + 1),
-                End::Before(end) => leaf.lower_bound(end),
-                End::Unbounded => leaf.len(),
+                    heads += 1;
+                    sizes_of(self, key, head)?
+                }
+                None => {
+                    let live_bytes = entry.map_or(Ok(None), |entry| bytes_of(self, entry))?;
+                    KeySizes {
+                        keys: i64::from(live_bytes.is_some()),
+                        live_bytes: live_bytes.unwrap_or(0),
+                        history_bytes: 0,
+                    }
+                }
             };
-            cursor.prefetch_next_leaf(Direction::Forward);
-            for index in first..end {
-                if (index - first).is_multiple_of(FETCH_KEYS) && self.is_cold() {
-                    let next_indexes = (index..end).take(FETCH_KEYS).collect();
-                    self.for_scan().fetch_each(next_indexes, |contents, index| {
-                        let head = contents.value(leaf.value(*index))?;
-                        leaf.key(*index, &mut tree_key);
-                        sizes_of(&contents, contents.full_key(&tree_key, head)?, head).map(drop)
-                    });
-                }
-                let head = self.value(leaf.value(index))?;
-                leaf.key(index, &mut tree_key);
-                let key = self.full_key(&tree_key, head)?;
-                let sizes = sizes_of(self, key, head)?;
-                if sizes != KeySizes::default() && each(key, sizes).is_break() {
-                    return Ok(ControlFlow::Break(()));
-                }
-            }
-            found = end == leaf.len() && cursor.next_leaf(Direction::Forward, Skip::Nothing)?;
+            Ok(if sizes == KeySizes::default() { ControlFlow::Continue(()) } else { each(key, sizes) })
+        })
+    }
+
+    /// Reads together what `sizes_of` needs for the next heads of `range`, from that of `key` on.
+    fn fetch_for_heads(
+        &self,
+        key: &[u8],
+        range: &KeyRange,
+        sizes_of: impl Fn(&Self, &[u8], &[u8]) -> Result<KeySizes, Error>,
+    ) -> Result<(), Error> {
+        let tree_range = self.tree_range_of(&range.half_open())?;
+        let mut cursor = self.cursor(schema::KEYS);
+        let mut heads = Vec::with_capacity(FETCH_HEADS);
+        let mut found = cursor.seek(&self.tree_bound_of(key)?)?;
+        while found && heads.len() < FETCH_HEADS && tree_range.ends_after(cursor.key()) {
+            heads.push((cursor.key().to_vec(), cursor.value()?));
+            found = cursor.next()?;
         }
-        Ok(ControlFlow::Continue(()))
+        self.for_scan().fetch_each(heads, |contents, (tree_key, head)| {
+            sizes_of(&contents, contents.full_key(tree_key, head)?, head).map(drop)
+        });
+        Ok(())
     }
 
     /// Calls `each` with the main revision, the key and the effect of every change from `from` on, until it breaks.

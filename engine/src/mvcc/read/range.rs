@@ -198,10 +198,11 @@ impl<'v> Range<'v> {
         }
 
         let target = old + batch;
-        let has_base =
-            self.contents.base().is_some_and(|base| base.data_bytes > 0 || base.last_blind_put > 0);
+        let base = self.contents.base();
+        let merges_layers = base.data_bytes > 0 || base.last_blind_put > 0;
         while self.failed.is_none() && self.ahead.remaining() < target {
-            let gathered = if has_base { self.gather_merged(target) } else { self.gather(target, batch) };
+            let gathered =
+                if merges_layers { self.gather_merged(target) } else { self.gather(target, batch) };
             match gathered {
                 Ok(true) => {}
                 Ok(false) => break,

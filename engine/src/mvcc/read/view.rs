@@ -106,8 +106,7 @@ impl View {
 
     /// Whether the last compaction has dropped all obsolete records.
     pub fn is_compacted(&self) -> bool {
-        let state = &self.published.state;
-        state.base.map_or(!state.scan_pending(), |base| base.is_swept())
+        self.published.state.base.is_swept()
     }
 
     /// Whether the store needs the pages that this view pins: see [`Store::expire_views`](crate::Store::expire_views).

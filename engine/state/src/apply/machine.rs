@@ -471,14 +471,6 @@ impl StateMachine {
 // But a physical compaction and the quota need the space at once, and then all partitions with such entries are folded.
 
 impl StateMachine {
-    /// See [`engine::Store::add_base`]. Call it between two batches, after the directory's format is raised.
-    pub fn add_base(&mut self) -> Result<(), engine::Error> {
-        self.store.add_base()?;
-        self.store.publish();
-        self.freeing_to = 0;
-        Ok(())
-    }
-
     /// Frees all that the last compaction has made obsolete, at the priority of requests. Repeating it costs nothing.
     pub fn free_space(&mut self) {
         if self.freeing_to < self.store.compact_revision() {
@@ -508,9 +500,7 @@ impl StateMachine {
     fn publish_freed_space(&self, data_bytes_before: u64) {
         self.sizes.set_after_maintenance(&self.store, data_bytes_before);
         if !self.store.compaction_pending() && !self.is_folding() {
-            let revision =
-                if self.store.has_base() { self.freeing_to } else { self.store.compact_revision() };
-            self.sizes.set_freed_to(revision);
+            self.sizes.set_freed_to(self.freeing_to);
         }
     }
 }

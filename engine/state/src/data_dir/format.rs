@@ -5,41 +5,40 @@ use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
 
 use base::files;
-use base::files::{COMPRESSED_FORMAT, FORMAT, LIBRARY_FORMAT, MarkerError, raise_marker};
+use base::files::{FORMAT, MarkerError, raise_marker};
 use base::threads::lock;
 use tracing::{info, warn};
 use wal::EarlierWriters;
 
 use super::{DataDir, DataDirError, HeldLock, failed};
-use crate::compression::Compression;
+
+/// The first format that may hold compressed data.
+const COMPRESSED_FORMAT: u32 = 3;
 
 impl DataDir {
-    /// Raises the markers to format 2, which versions of an older format reject, and adds the one in `member/`
-    /// to the directory of an earlier release.
+    /// Raises the markers to format 6, which releases without a sorted base reject, and adds the one in `member/` to the
+    /// directory of an earlier release. Before this returns, nothing may write an entry or a checkpoint.
     pub fn raise_format(&self) -> Result<(), DataDirError> {
-        self.raise_format_to(FORMAT)
-    }
-
-    fn raise_format_to(&self, format: u32) -> Result<(), DataDirError> {
         let _changing = lock(&self.format_lock);
         // Each start gets here when nothing can reject it any more. A member with a full disk must start too.
         if let Err(error) = self.record_log_location() {
             warn!(%error, "cannot record where the log is; give --wal-dir to gravenutl");
         }
         for (file, marker) in &self.markers {
-            raise_marker(&*self.disk, marker, format).map_err(failed("write", file))?;
+            raise_marker(&*self.disk, marker).map_err(failed("write", file))?;
         }
 
         let own = files::marker(&self.path);
         if let Some(marker) = self.created_marker.get() {
-            return raise_marker(&*self.disk, marker, format).map_err(failed("write", &own));
+            return raise_marker(&*self.disk, marker).map_err(failed("write", &own));
         }
         let has_own_marker = self.markers.iter().any(|(file, _)| *file == own);
-        if has_own_marker { Ok(()) } else { self.add_own_marker(&own, format) }
+        if has_own_marker { Ok(()) } else { self.add_own_marker(&own) }
     }
 
     /// Adds the marker in `member/` to the directory of an earlier release.
-    fn add_own_marker(&self, own: &Path, mut format: u32) -> Result<(), DataDirError> {
+    fn add_own_marker(&self, own: &Path) -> Result<(), DataDirError> {
+        let mut format = FORMAT;
         // The new marker takes precedence, so it must never state a lower format, even after a crash.
         for (file, marker) in &self.markers {
             let stated = stated_format(marker).map_err(failed("read", file))?;
@@ -57,18 +56,6 @@ impl DataDir {
             }
         }
         Ok(())
-    }
-
-    /// Like [`DataDir::raise_format`], but to format 3 if `compression` is on. Nothing compressed may be written to the
-    /// directory before this returns.
-    pub fn raise_format_for(&self, compression: &Compression) -> Result<(), DataDirError> {
-        self.raise_format_to(if compression.is_enabled() { COMPRESSED_FORMAT } else { FORMAT })
-    }
-
-    /// Like [`DataDir::raise_format`], but to format 6. Before this returns, no store gets a sorted base, and the
-    /// library writes no entry.
-    pub fn raise_format_for_base(&self) -> Result<(), DataDirError> {
-        self.raise_format_to(LIBRARY_FORMAT)
     }
 
     /// Whether the format keeps out the releases that know no witness.

@@ -43,11 +43,8 @@
 //! | 6 | like 3, with a sorted base; the library may have stored deadlines of keys, options, lost revisions and feeds |
 //! | 7 | like 6, with a witness |
 //!
-//! A member opens all formats. It raises the number before it writes to the log or the database, so that an older
-//! version rejects the directory: the library to 6, and a server to 3 if it compresses, otherwise to 2. A server raises it to 6
-//! once all members have this release. Only 4, 5 and 7 are ever lowered. An import, a takeover and a restore without
-//! `--compression` write nothing compressed, and create format 2, or 6 from a library's snapshot or if an entry has yet to
-//! skip revisions.
+//! A member opens all formats. It raises the number to 6 or 7 before it writes to the log or the database, so that an
+//! older release rejects the directory. Only 7 is ever lowered, to 6.
 
 mod error;
 mod format;
@@ -100,7 +97,7 @@ pub struct DataDir {
     markers: Vec<(PathBuf, HeldLock)>,
     /// The marker in `member/`, if this process has created it.
     created_marker: OnceLock<HeldLock>,
-    /// Held while a marker is read or changed. A witness and a sorted base change the format on different threads.
+    /// Held while a marker is read or changed.
     format_lock: Mutex<()>,
     /// See [`files::outside_locks`].
     outside_locks: Vec<HeldLock>,

@@ -6,7 +6,6 @@ use base::files;
 use base::files::{FORMAT, LockError};
 
 use super::*;
-use crate::compression::Compression;
 
 fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>, u32)> {
     let mut all = Vec::new();
@@ -70,8 +69,8 @@ fn migrates_an_earlier_directory_only_on_request() {
         assert_eq!(contents(tmp.path()), before);
         for _ in 0..2 {
             dir.raise_format().unwrap();
-            assert_eq!(fs::read_to_string(&earlier).unwrap(), text(2));
-            assert_eq!(fs::read_to_string(&own).unwrap(), marker_text(2));
+            assert_eq!(fs::read_to_string(&earlier).unwrap(), text(6));
+            assert_eq!(fs::read_to_string(&own).unwrap(), marker_text(6));
             assert!(is_locked(&earlier) && is_locked(&own));
         }
     }
@@ -91,7 +90,7 @@ fn a_migration_continues_after_a_crash_at_any_point() {
         contents(dir).into_iter().map(relative).collect()
     };
     for (step, new) in new.chain([None, Some(("member/GRAVEN", whole.clone()))]).enumerate() {
-        let earlier = marker_text(if new.is_none() || step % 3 == 0 { 1 } else { 2 });
+        let earlier = marker_text(if new.is_none() || step % 3 == 0 { 1 } else { 6 });
         let mut files = vec![("GRAVEN", earlier.as_str()), ("member/db", "data")];
         files.extend(new.as_ref().map(|(name, text)| (*name, text.as_str())));
         let tmp = with_files(&files);
@@ -126,60 +125,31 @@ fn other_entries_are_accepted_and_unchanged() {
 }
 
 #[test]
-fn only_compression_raises_the_format_to_3_and_nothing_lowers_it() {
-    let on = Compression::default();
-    let off = Compression::default().enabled(false);
-    for earlier in [None, Some("GRAVEN"), Some("member/GRAVEN")] {
-        let text = marker_text(2);
-        let tmp =
-            earlier.map_or_else(|| with_files(&[]), |name| with_files(&[(name, &text), ("member/db", "")]));
-        for (compression, format) in [(&off, 2), (&on, 3), (&off, 3)] {
-            DataDir::open(tmp.path(), None).unwrap().raise_format_for(compression).unwrap();
+fn every_earlier_format_is_raised_and_keeps_its_witness() {
+    for name in ["GRAVEN", "member/GRAVEN"] {
+        for (earlier, format) in [(1, 6), (2, 6), (3, 6), (4, 7), (5, 7), (6, 6), (7, 7)] {
+            let tmp = with_files(&[(name, &marker_text(earlier)), ("member/db", "")]);
+            DataDir::open(tmp.path(), None).unwrap().raise_format().unwrap();
             for marker in files::markers(tmp.path()) {
-                assert_eq!(fs::read_to_string(marker).unwrap(), marker_text(format), "{earlier:?}");
+                assert_eq!(fs::read_to_string(marker).unwrap(), marker_text(format), "{name}, {earlier}");
             }
         }
     }
-    let tmp = with_files(&[("GRAVEN", &marker_text(3)), ("member/db", "")]);
-    DataDir::open(tmp.path(), None).unwrap().raise_format_for(&off).unwrap();
-    assert_eq!(fs::read_to_string(files::marker(tmp.path())).unwrap(), marker_text(3));
 }
 
 #[test]
 fn a_witness_raises_the_format_until_it_is_removed() {
-    let on = Compression::default();
-    let off = Compression::default().enabled(false);
     let tmp = with_files(&[("GRAVEN", &marker_text(2)), ("member/db", "")]);
-    for (compression, has_witness, format) in [
-        (&off, true, 4),
-        (&off, false, 2),
-        (&off, true, 4),
-        (&on, true, 5),
-        (&off, true, 5),
-        (&off, false, 3),
-    ] {
+    for (has_witness, format) in [(true, 7), (false, 6), (true, 7), (true, 7), (false, 6)] {
         let dir = DataDir::open(tmp.path(), None).unwrap();
-        dir.raise_format_for(compression).unwrap();
+        dir.raise_format().unwrap();
         dir.set_witness_format(has_witness).unwrap();
         dir.raise_format().unwrap();
         let texts = files::markers(tmp.path()).into_iter().map(|file| fs::read_to_string(file).unwrap());
         assert_eq!(texts.collect::<Vec<_>>(), [marker_text(format), marker_text(format)]);
+        assert_eq!(dir.has_witness_format().unwrap(), has_witness);
         let refusal = dir.for_library(None).err().map(|error| error.to_string());
         assert_eq!(refusal.is_some_and(|text| text.contains("remove the witness first")), has_witness);
-    }
-}
-
-#[test]
-fn the_librarys_format_outlasts_a_server_and_its_witness() {
-    let tmp = with_files(&[("GRAVEN", &marker_text(2)), ("member/db", "")]);
-    DataDir::open(tmp.path(), None).unwrap().raise_format_for_base().unwrap();
-    for (has_witness, format) in [(false, 6), (true, 7), (true, 7), (false, 6)] {
-        let dir = DataDir::open(tmp.path(), None).unwrap();
-        dir.set_witness_format(has_witness).unwrap();
-        dir.raise_format_for(&Compression::default()).unwrap();
-        let texts = files::markers(tmp.path()).into_iter().map(|file| fs::read_to_string(file).unwrap());
-        assert_eq!(texts.collect::<Vec<_>>(), [marker_text(format), marker_text(format)]);
-        assert_eq!(dir.has_witness_format().unwrap(), has_witness);
     }
 }
 

@@ -325,7 +325,7 @@ pub struct StoreSizes {
     in_use: AtomicU64,
     /// The bytes that compression saves.
     saved: AtomicU64,
-    /// What the sweep has added to the data. A record exists twice until every segment has passed its extent.
+    /// What the sweep has added to the data. A record exists twice until every partition has passed its extent.
     copied: AtomicU64,
     freed_to: AtomicI64,
     unswept: AtomicU64,

@@ -66,11 +66,11 @@ impl NewDirectory {
         Ok(&self.wal_dir)
     }
 
-    /// Keeps the releases that do not know `format` from opening the directory.
-    pub(crate) fn raise_format(&self, format: u32) -> Result<(), Error> {
+    /// Keeps earlier releases from opening a directory whose marker one of them has left.
+    pub(crate) fn raise_format(&self) -> Result<(), Error> {
         for lock in &self.locks {
             // A lock file that is no marker stays as it is.
-            let raised = files::raise_marker(&files::OsDisk, lock, format);
+            let raised = files::raise_marker(&files::OsDisk, lock);
             raised.map_err(|error| at(&files::marker(&self.data_dir), error))?;
         }
         Ok(())

@@ -15,10 +15,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::leases::saved_deadlines;
 use super::{Compacted, Membership, VERSION_KEY, cluster_id, each_record, encode_member, member_id, restore};
+use crate::bolt;
 use crate::bolt::{Reader, Source};
 use crate::snapshot::new_directory::{NewDirectory, at};
 use crate::snapshot::{Error, leases};
-use crate::{bolt, lost_revisions};
 
 /// A data directory being created. Dropping it before [`NewMember::complete`] removes the files. If the process is
 /// killed instead, [`base::files::UNFINISHED`] remains, so no member starts on the directory.
@@ -45,6 +45,7 @@ impl NewMember {
     /// Creates the directories and an empty store. Rejects a directory that already holds a member's files.
     pub fn begin(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, Error> {
         let directory = NewDirectory::create(data_dir, wal_dir)?;
+        directory.raise_format()?;
         let database = base::files::database(data_dir);
         // Creates the file as a member does, but writes it through the page cache, because there is no log yet to
         // stall.
@@ -58,10 +59,8 @@ impl NewMember {
     }
 
     /// Compresses values while they are restored. Otherwise the member does that after its start.
-    pub fn compress(&mut self, settings: engine::Compression) -> Result<(), Error> {
-        self.directory.raise_format(base::files::COMPRESSED_FORMAT)?;
+    pub fn compress(&mut self, settings: engine::Compression) {
         self.store.set_compression(Some(settings));
-        Ok(())
     }
 
     /// The member's store.
@@ -71,7 +70,6 @@ impl NewMember {
 
     /// Lets the leases keep the deadlines that the library has saved in the snapshot, instead of their full TTL.
     pub fn keep_deadlines<S: Source>(&mut self, snapshot: &Reader<S>) -> Result<(), Error> {
-        self.directory.raise_format(base::files::LIBRARY_FORMAT)?;
         self.deadlines = saved_deadlines(snapshot)?;
         Ok(())
     }
@@ -79,10 +77,6 @@ impl NewMember {
     /// Writes the store and the log, after which a member can start. Returns the newest revision.
     pub fn complete(self, initial: InitialLog) -> Result<i64, Error> {
         let Self { mut store, directory, deadlines } = self;
-        if lost_revisions::is_pending(store.contents())? {
-            // Earlier releases would ignore the entry that skips.
-            directory.raise_format(base::files::LIBRARY_FORMAT)?;
-        }
         leases::renew_all(&mut store)?;
         leases::restore_deadlines(&mut store, &deadlines)?;
         store.checkpoint_now()?;

@@ -22,8 +22,6 @@ const REVISION_BYTES: usize = 17;
 /// The offset of the `_` between the main and the sub revision.
 const SEPARATOR_OFFSET: usize = 8;
 const TOMBSTONE_MARK: &[u8] = b"t";
-/// Records that compaction scans between checks of the dirty bytes.
-const SLICE_RECORDS: usize = 4096;
 
 /// The oldest revision that can be read after a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +74,8 @@ pub(crate) fn restore_rest<S: Source>(
     Ok(store.checkpoint_now()?)
 }
 
-/// Fully compacts a store during a restore: to `compact_revision` if it is not yet there, or as `compacted` specifies.
+/// Compacts a store during a restore: to `compact_revision` if it is not yet there, or as `compacted` specifies. The sweep
+/// is left to the store's maintenance.
 pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -> Result<(), Error> {
     let compact_revision = match compacted {
         Compacted::AsSaved => compact_revision,
@@ -92,10 +91,6 @@ pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -
         // Compaction may have removed the records of the last revisions.
         store.raise_revision(compact_revision);
         store.compact(compact_revision).expect("it is neither compacted nor in the future");
-        while store.compaction_pending() {
-            store.compact_slice(SLICE_RECORDS)?;
-            checkpoint_if_needed(store)?;
-        }
     }
     Ok(())
 }

@@ -25,9 +25,9 @@ const AFTER_HISTORY: &str = "lease";
 pub struct SnapshotWriter {
     pub(crate) view: View,
     pub(crate) layout: Layout,
-    history: Range<u64>,
+    history_bytes: Range<u64>,
     pub(crate) meta: SnapshotMeta,
-    pub(crate) obsolete: Obsolete,
+    pub(crate) history: History,
     /// See `leases.rs`.
     deadlines: Vec<Vec<u8>>,
 }
@@ -37,38 +37,38 @@ impl SnapshotWriter {
     /// once `is_wanted` returns false.
     pub fn for_client(view: View, is_wanted: impl Fn() -> bool) -> Result<Self, Error> {
         let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
-        Self::measure(view, meta, Obsolete::Saved, Vec::new(), is_wanted)
+        Self::measure(view, meta, History::Saved, Vec::new(), is_wanted)
     }
 
-    /// Like [`SnapshotWriter::for_client`], but omits the records that a running compaction has yet to drop. It also
-    /// saves `deadlines`, from [`save_deadlines`](crate::snapshot::save_deadlines).
-    pub fn without_compacted(view: View, deadlines: Vec<Vec<u8>>) -> Result<Self, Error> {
+    /// Like [`SnapshotWriter::for_client`], but also saves `deadlines`, from
+    /// [`save_deadlines`](crate::snapshot::save_deadlines).
+    pub fn with_deadlines(view: View, deadlines: Vec<Vec<u8>>) -> Result<Self, Error> {
         let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
-        Self::measure(view, meta, Obsolete::Omitted, deadlines, || true)
+        Self::measure(view, meta, History::Saved, deadlines, || true)
     }
 
-    /// Like [`SnapshotWriter::without_compacted`], as if the view were compacted at its revision, and without deletions.
+    /// Like [`SnapshotWriter::with_deadlines`], as if the view were compacted at its revision, and without deletions.
     pub fn without_history(view: View, deadlines: Vec<Vec<u8>>) -> Result<Self, Error> {
         let meta = SnapshotMeta { leases: LeaseTimes::Whole, ..SnapshotMeta::of(&view)? };
-        Self::measure(view, meta, Obsolete::OmittedWithHistory, deadlines, || true)
+        Self::measure(view, meta, History::Omitted, deadlines, || true)
     }
 
     /// Makes the first pass over the view, to compute the snapshot's length.
     pub fn with_meta(view: View, meta: SnapshotMeta) -> Result<Self, Error> {
-        Self::measure(view, meta, Obsolete::Saved, Vec::new(), || true)
+        Self::measure(view, meta, History::Saved, Vec::new(), || true)
     }
 
     fn measure(
         view: View,
         meta: SnapshotMeta,
-        obsolete: Obsolete,
+        history: History,
         deadlines: Vec<Vec<u8>>,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Self, Error> {
         let mut pass = Measuring { sizes: Sizes::new(), history: 0..0, is_wanted };
-        Steps::run_all(emit_buckets(&view, &meta, obsolete, &mut pass))?;
+        Steps::run_all(emit_buckets(&view, &meta, history, &mut pass))?;
         emit_deadlines(&deadlines, meta.applied, &mut pass)?;
-        Ok(Self { layout: pass.sizes.finish()?, history: pass.history, view, meta, obsolete, deadlines })
+        Ok(Self { layout: pass.sizes.finish()?, history_bytes: pass.history, view, meta, history, deadlines })
     }
 
     /// The snapshot's length, without a trailing checksum.
@@ -78,7 +78,7 @@ impl SnapshotWriter {
 
     /// The byte range of the history, for [`restore_stream`](crate::snapshot::restore_stream).
     pub fn history_bytes(&self) -> Range<u64> {
-        self.history.clone()
+        self.history_bytes.clone()
     }
 
     /// The snapshot's etcd storage version; empty if the cluster version is not yet set.
@@ -94,7 +94,7 @@ impl SnapshotWriter {
     /// Makes the second pass, which writes the snapshot.
     pub fn write<W: Write>(&self, sink: W) -> Result<W, Error> {
         let mut writer = Writer::begin(sink, self.layout)?;
-        Steps::run_all(emit_buckets(&self.view, &self.meta, self.obsolete, &mut writer))?;
+        Steps::run_all(emit_buckets(&self.view, &self.meta, self.history, &mut writer))?;
         emit_deadlines(&self.deadlines, self.meta.applied, &mut writer)?;
         Ok(writer.finish()?)
     }
@@ -173,7 +173,7 @@ impl<W: Write> Pass for Writer<W> {
 pub(crate) async fn emit_buckets(
     view: &View,
     meta: &SnapshotMeta,
-    obsolete: Obsolete,
+    history: History,
     pass: &mut impl Pass,
 ) -> Result<(), Error> {
     pass.bucket("alarm")?;
@@ -191,16 +191,16 @@ pub(crate) async fn emit_buckets(
         pass.record(DOWNGRADE_KEY, downgrade)?;
     }
     pass.bucket(HISTORY)?;
-    emit_history(view, obsolete, pass).await?;
+    emit_history(view, history, pass).await?;
     pass.bucket(AFTER_HISTORY)?;
     emit_leases(view, meta, pass).await?;
     emit_bucket("members", &members(meta), pass)?;
     emit_bucket("members_removed", &removed(view)?, pass)?;
     pass.bucket("meta")?;
-    emit_meta(view, meta, obsolete, pass)
+    emit_meta(view, meta, history, pass)
 }
 
-async fn emit_history(view: &View, obsolete: Obsolete, pass: &mut impl Pass) -> Result<(), Error> {
+async fn emit_history(view: &View, history: History, pass: &mut impl Pass) -> Result<(), Error> {
     let mut steps = Steps::default();
     let mut records = view.export_records()?;
     loop {
@@ -209,14 +209,7 @@ async fn emit_history(view: &View, obsolete: Obsolete, pass: &mut impl Pass) -> 
             steps.end().await;
         }
         let Some(record) = records.try_next()? else { return Ok(()) };
-        let is_omitted = match obsolete {
-            Obsolete::Saved => false,
-            Obsolete::Omitted => is_obsolete(view, &record)?,
-            Obsolete::OmittedWithHistory => {
-                record.tombstone || is_replaced_at(view, &record, view.revision())?
-            }
-        };
-        if is_omitted {
+        if history == History::Omitted && (record.tombstone || is_replaced(view, &record)?) {
             continue;
         }
         let (key, length) = record.revision.to_etcd_key(record.tombstone);
@@ -277,24 +270,17 @@ fn removed(view: &View) -> Result<Records, Error> {
     Ok(records)
 }
 
-fn emit_meta(
-    view: &View,
-    meta: &SnapshotMeta,
-    obsolete: Obsolete,
-    pass: &mut impl Pass,
-) -> Result<(), Error> {
+fn emit_meta(view: &View, meta: &SnapshotMeta, history: History, pass: &mut impl Pass) -> Result<(), Error> {
     let Applied { index, term } = meta.applied;
     pass.record(b"confState", &meta.conf_state())?;
     pass.record(b"consistent_index", &index.to_be_bytes())?;
     for key in crate::feeds::snapshot_keys(view.contents())? {
         pass.record(&key, b"")?;
     }
-    let has_history = obsolete != Obsolete::OmittedWithHistory;
-    let compact_revision = if has_history { view.compact_revision() } else { view.revision() };
+    let compact_revision = if history == History::Saved { view.compact_revision() } else { view.revision() };
     let was_compacted = compact_revision >= 0;
     let (revision, length) = Revision::new(compact_revision.max(0), 0).to_etcd_key(false);
-    // Without this key, a member that starts on the snapshot resumes the compaction.
-    if was_compacted && (!view.exports_obsolete_records() || obsolete != Obsolete::Saved) {
+    if was_compacted {
         pass.record(b"finishedCompactRev", &revision[..length])?;
     }
     emit_library_records(view, pass)?;
@@ -324,49 +310,23 @@ fn emit_deadlines(records: &[Vec<u8>], applied: Applied, pass: &mut impl Pass) -
     Ok(())
 }
 
-// Finds the records that a compaction has made obsolete, and has not yet dropped.
-
 /// The field `key` of `mvccpb.KeyValue`.
 const KEY_FIELD: u32 = 1;
 
-/// What a snapshot does with the obsolete records of a compaction that is still running.
+/// What a snapshot has besides the current value of each key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Obsolete {
-    /// It has them, as etcd's snapshot does. A restore then finishes the compaction.
+pub(crate) enum History {
+    /// All that the last compaction keeps.
     Saved,
-    /// It is as if the compaction had finished.
     Omitted,
-    /// It has only the current value of each key.
-    OmittedWithHistory,
 }
 
-/// Whether the view's compaction will drop this record. It keeps each key's newest record at or below its revision,
-/// unless that is an older tombstone.
-fn is_obsolete(view: &View, record: &EtcdRecord<'_>) -> Result<bool, engine::Error> {
-    let compact_revision = view.compact_revision();
-    if !view.exports_obsolete_records() || record.revision.main > compact_revision {
-        return Ok(false);
-    }
-    if record.tombstone && record.revision.main < compact_revision {
-        return Ok(true);
-    }
-    is_replaced_at(view, record, compact_revision)
-}
-
-/// Whether the record's key has changed between the record and `revision`.
-fn is_replaced_at(view: &View, record: &EtcdRecord<'_>, revision: i64) -> Result<bool, engine::Error> {
+/// Whether the record's key has changed since.
+fn is_replaced(view: &View, record: &EtcdRecord<'_>) -> Result<bool, engine::Error> {
     // The record of a bumped revision has no key, and is always kept.
     let Some((KEY_FIELD, _, Some(key))) = api::fields(record.stored).next() else { return Ok(false) };
 
-    let is_replaced = |contents: Contents<'_>| {
-        if contents.has_base() && revision == contents.revision() {
-            return contents.has_later_change(key, record.revision);
-        }
-        Ok::<_, engine::Error>(match contents.get_for_value(key, revision)? {
-            Some(item) => Revision::new(item.head.modified, item.head.sub) != record.revision,
-            None => !record.tombstone,
-        })
-    };
+    let is_replaced = |contents: Contents<'_>| contents.has_later_change(key, record.revision);
     // A wrong answer would lose a key, so it is confirmed by a read that verifies every page.
     Ok(is_replaced(view.contents())? && is_replaced(view.contents().verifying())?)
 }

@@ -35,7 +35,7 @@ impl SnapshotWriter {
     ) -> Result<(), Error> {
         let page = OpenPage::default();
         let mut pass = Marking::begin(sink, self.layout, &page, secret_prefixes)?;
-        emit_buckets(&self.view, &self.meta, self.obsolete, &mut pass).await?;
+        emit_buckets(&self.view, &self.meta, self.history, &mut pass).await?;
         Ok(pass.finish()?)
     }
 }

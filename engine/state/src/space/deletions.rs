@@ -15,11 +15,6 @@ use engine::{KeyRange, Room, Store, View};
 use super::write_cost::{KeyChange, LEAF_BYTES, WriteCost, key_range, merge_ranges};
 use crate::kv::{Failure, Op, Txn};
 
-/// The records of one slice of a compaction. They are few, because each may change another leaf too.
-const MAX_SLICE_RECORDS: u64 = 8;
-/// The free space for each of those records.
-const SLICE_ROOM_BYTES: u64 = 16 * LEAF_BYTES;
-
 /// The checkpoints that a deletion of several keys waits for. All other writes wait meanwhile.
 const MAX_CHECKPOINTS: usize = 256;
 /// Older views count as keeping the room if they pin more than this multiple of it.
@@ -142,7 +137,8 @@ impl WaitingDeletion {
             if is_room_pinned(store) {
                 return Ok(Decision::NoSpace);
             }
-            if !continue_compaction(store)? {
+            // The store is not checkpointed if the last checkpoint has failed.
+            if !store.is_checkpointed() || !store.sweep_for_room()? {
                 return self.decide_without_room(store);
             }
         }
@@ -208,26 +204,6 @@ impl WaitingDeletion {
 /// Whether older views keep most of what checkpoints have freed. More compaction would only use up the rest.
 fn is_room_pinned(store: &Store) -> bool {
     store.held_bytes() > PINNED_FACTOR * store.checkpoint_backlog().room_bytes
-}
-
-/// Continues a compaction until its changes fill half of the free pages. Returns false if there is none, or if the last
-/// checkpoint has failed.
-fn continue_compaction(store: &mut Store) -> Result<bool, engine::Error> {
-    if store.is_checkpointed() && store.has_base() {
-        return store.sweep_for_room();
-    }
-    if !store.compaction_pending() || !store.is_checkpointed() {
-        return Ok(false);
-    }
-    loop {
-        let records = (store.checkpoint_backlog().room_bytes / SLICE_ROOM_BYTES).clamp(1, MAX_SLICE_RECORDS);
-        let is_done = store.compact_slice(records as usize)?.done;
-        store.publish();
-        let backlog = store.checkpoint_backlog();
-        if is_done || backlog.dirty_bytes as u64 >= backlog.room_bytes / 2 {
-            return Ok(true);
-        }
-    }
 }
 
 /// A deletion may take this fraction of the room. The rest is for the compaction and for the next deletion.

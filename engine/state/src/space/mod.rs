@@ -24,9 +24,9 @@
 //!
 //! - The database's reserve is never below 64 KiB. For keys beyond a page it also has one run of free pages, three times
 //!   as long as the longest key, which only the deletion of a single key may use.
-//! - With a sorted base, a further part is only for the sweep: the fold of the largest partition, one extent, and the long
-//!   keys that the base will store a second time (`mvcc/base/room.rs`). An older store gets its base when it has its
-//!   reserve, and until then compacts in place.
+//! - A further part is only for the sweep: the fold of the largest partition, one extent, and the long
+//!   keys that the base will store a second time (`mvcc/base/room.rs`). A store of a release that had no base lacks that
+//!   part, and may need free space once before a compaction frees any.
 //! - The log has two files, which take turns. A deletion whose entry fits into neither is written without one.
 //! - Deletions may use up the reserve. A compaction and its checkpoint then restore it.
 //! - The store can always make one more revision, whose compaction frees the space of the last deletions. So without

@@ -300,9 +300,7 @@ impl<'v> Counter<'v> {
     /// A key of the base gets a new head, in a leaf that may be only half full.
     fn add_deleted_key(&mut self, key: &[u8]) {
         self.add_key(key);
-        if self.contents.has_base() {
-            self.add_pages(index_entry_bytes(key.len() as u64));
-        }
+        self.add_pages(index_entry_bytes(key.len() as u64));
     }
 
     fn add_leased_key(&mut self, key: &[u8]) {

@@ -10,22 +10,29 @@ use harness::fake_disk::Disk;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::script::Step::{
-    self, AddBase, Batch, Checkpoint, Compact, DeleteRange, Extents, Slice, Slices, Sweep,
-};
+use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Extents, Slices, Sweep, Upgrade};
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 use super::script::{Runner, fingerprint, options};
 use crate::campaign::{by_size, memory_file, on_all_cores, plant, scaled};
 use crate::crash_loop::ImageLoader;
 
 const PAGE: usize = 4096;
-/// The files to corrupt: many small pages, history, large values, a partial compaction, many free pages, nearly empty,
-/// long keys, compressed values, and a sorted base with lent pages and with deltas.
+/// The files to corrupt: many small pages, history, large values, dropped records, many free pages, nearly empty,
+/// long keys, compressed values, and a base with lent pages and with deltas.
 const SAMPLES: &[&[Step]] = &[
     &[Batch(120, Small), Checkpoint, Batch(120, Small), Checkpoint],
     &[Batch(60, Mixed), Checkpoint, Batch(60, Mixed), Checkpoint, Batch(9, Mixed), Checkpoint],
     &[Batch(6, Large), Checkpoint, Batch(6, Large), Checkpoint],
-    &[Batch(60, Mixed), Checkpoint, Compact(80), Slice(30), Checkpoint],
+    &[
+        Batch(60, Mixed),
+        Checkpoint,
+        Compact(80),
+        Upgrade(50),
+        Batch(1, Small),
+        Checkpoint,
+        Batch(1, Small),
+        Checkpoint,
+    ],
     &[
         Batch(60, Mixed),
         Checkpoint,
@@ -40,7 +47,6 @@ const SAMPLES: &[&[Step]] = &[
     &[Batch(9, LongKeys), Checkpoint, Batch(9, LongKeys), Checkpoint],
     &[Batch(6, Large), Extents(0), Checkpoint, Batch(6, Large), Extents(0), Checkpoint],
     &[
-        AddBase,
         Batch(10, Large),
         Checkpoint,
         Compact(100),
@@ -63,8 +69,8 @@ struct Sample {
     before: Vec<u8>,
     /// By page: whether the newest state refers to it. Meta pages count as used.
     used: Vec<bool>,
-    /// Reads skip the replaced entries of a base, and the bytes around a run. Only the scrub must find those.
-    has_base: bool,
+    /// Reads skip the replaced entries of the base, and the bytes around a run. Only the scrub must find those.
+    has_runs: bool,
     newest_meta: usize,
     newest: u32,
     older: u32,
@@ -98,7 +104,7 @@ fn sample(script: &[Step], seed: u64) -> Sample {
         }
     }
     runner.assert_compressed_by(script);
-    assert!(seed > 1 || runner.store.has_base() == (runner.lent_writes > 0));
+    assert!(seed > 1 || script.contains(&Sweep) == (runner.lent_writes > 0));
     let bytes = disk.image().files[0].to_vec();
     let [.., older, newest] = checksums[..] else { panic!("two checkpoints or more") };
     let mut loader = ImageLoader::new();
@@ -116,7 +122,7 @@ fn sample(script: &[Step], seed: u64) -> Sample {
         bytes,
         before,
         used,
-        has_base: runner.store.has_base(),
+        has_runs: script.contains(&Sweep) || script.contains(&Slices),
         newest_meta: (report.generation % 2) as usize,
         newest,
         older,
@@ -124,15 +130,15 @@ fn sample(script: &[Step], seed: u64) -> Sample {
 }
 
 impl Sample {
-    /// Opens and reads a file whose pages `hit` are corrupt. Every fourth call also runs `check`, and with a
-    /// base each does.
+    /// Opens and reads a file whose pages `hit` are corrupt. Every fourth call also runs `check`, and with
+    /// runs each does.
     fn verify(&self, file: &Arc<dyn File>, hit: &[usize], tally: &mut Tally) -> Result<(), String> {
         let outcome = match read(file) {
             Ok(checksum) => Outcome::Read(checksum),
             Err(e) => Outcome::Rejected(e),
         };
         let used = hit.iter().any(|page| self.used.get(*page).is_some_and(|used| *used));
-        if self.has_base || (tally.detected + tally.unused).is_multiple_of(4) {
+        if self.has_runs || (tally.detected + tally.unused).is_multiple_of(4) {
             let check = engine::check(&**file);
             let noticed = match &check {
                 Ok(report) => !report.findings.is_empty() || report.other_meta.is_some(),
@@ -153,7 +159,7 @@ impl Sample {
                 let right = match used {
                     false => checksum == self.newest,
                     true if hit.contains(&self.newest_meta) => checksum == self.older,
-                    true => (metas_only || (self.has_base && fails_scrub(file))) && checksum == self.newest,
+                    true => (metas_only || (self.has_runs && fails_scrub(file))) && checksum == self.newest,
                 };
                 if !right {
                     return Err("read without an error, and wrong".into());
@@ -316,7 +322,6 @@ fn corruption_is_detected_before_use() {
 fn a_flipped_bit_in_a_run_is_an_error_with_its_place() {
     let disk = Disk::default();
     let mut store = Store::open(Arc::new(disk.database()), options()).unwrap();
-    store.add_base().unwrap();
     let mut write = store.begin();
     (0..40).for_each(|key| _ = write.put(&[key], &[0xa7; 1500], 0).unwrap());
     write.finish().unwrap();

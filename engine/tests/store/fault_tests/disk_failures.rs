@@ -11,7 +11,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::power_cuts::{open, recover};
-use super::script::Step::{AddBase, Batch, BeginSweeps, Checkpoint, Compact, Lend};
+use super::script::Step::{Batch, BeginSweeps, Checkpoint, Compact, Lend};
 use super::script::Values::Large;
 use super::script::{Runner, Step, fingerprint};
 use super::scripts::{BASE_SCRIPTS, SCRIPTS};
@@ -90,7 +90,8 @@ fn fail(loader: &mut ImageLoader, script: &[Step], number: u64, fault: Fault) ->
         Some((Error::NoSpace { .. }, None)) if recoverable => {}
         Some((Error::Io { .. }, None)) => {}
         Some((Error::Io { .. }, Some(runner))) => {
-            let early = script.iter().any(|step| matches!(step, Step::Extents(_) | Step::AddBase));
+            let early =
+                script.iter().any(|step| matches!(step, Step::Extents(_) | Step::Lend(_) | Step::Sweep));
             poisoned(&disk, runner, &failed, early)?;
         }
         Some((error, _)) => return Err(format!("the failure became: {error}")),
@@ -142,21 +143,8 @@ fn poisoned(disk: &Disk, mut runner: Runner, failed: &Op, early: bool) -> Result
 /// Runs the scripts and returns the number of failures injected.
 pub(crate) fn campaign() -> Result<u64, String> {
     // At the full size each operation fails in one of the three ways, and at the quick size only a sample.
-    let sample = SCRIPTS.iter().step_by(by_size(4, 1, 1)).enumerate();
-    let scripts = Vec::from_iter(sample.map(|(turn, (name, steps))| (*name, with_layout(steps, turn))));
-    let scripts = Vec::from_iter(scripts.iter().map(|(name, steps)| (*name, &steps[..])));
+    let scripts = Vec::from_iter(SCRIPTS.iter().copied().step_by(by_size(4, 1, 1)));
     run(&scripts, &[Fault::Eio, Fault::Enospc, Fault::Short], by_size(12, 3, 1))
-}
-
-/// Of four scripts, two have a base from the start, one gets it in the middle, and one has none.
-fn with_layout(steps: &[Step], turn: usize) -> Vec<Step> {
-    let mut steps = steps.to_vec();
-    match turn % 4 {
-        0 | 1 => steps.insert(0, AddBase),
-        2 => steps.insert(steps.len() / 2, AddBase),
-        _ => {}
-    }
-    steps
 }
 
 /// Fails every operation with EIO, because a sample may miss the few syncs that follow an early write.
@@ -201,7 +189,7 @@ fn a_failure_at_every_operation_of_every_script() {
 }
 
 #[test]
-fn a_failure_at_every_operation_of_a_store_with_a_base() {
+fn a_failure_at_every_operation_of_a_sweep_to_lent_pages() {
     plant(EngineFault::DenseLabels);
     let all = run(BASE_SCRIPTS, &[Fault::Eio, Fault::Enospc, Fault::Short], by_size(6, 3, 1)).unwrap();
     println!("{all} failures");
@@ -214,7 +202,7 @@ fn a_lost_write_of_a_run_is_found_before_the_run_is_installed() {
     for lost in 0.. {
         let disk = Disk::default();
         let mut runner = Runner::new(disk.clone(), open(&disk).unwrap(), 1);
-        let script = [AddBase, Batch(16, Large), Compact(100), Checkpoint, Lend(512), BeginSweeps];
+        let script = [Batch(16, Large), Compact(100), Checkpoint, Lend(512), BeginSweeps];
         script.into_iter().for_each(|step| runner.step(step).unwrap());
         let before = fingerprint(&runner.store.reader().view()).unwrap();
 

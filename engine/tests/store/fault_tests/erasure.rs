@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::full_disk::Driver;
-use super::script::{Layout, WIDE, options};
+use super::script::{WIDE, options};
 use crate::campaign::{by_size, on_all_cores};
 use crate::crash_loop::ImageLoader;
 
@@ -20,7 +20,17 @@ use crate::crash_loop::ImageLoader;
 const MARK: &[u8] = b"gonegonegone";
 const ZSTD_MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
 const GROUPS: usize = 40;
-const LAYOUTS: [Layout; 2] = [Layout::HistoryOnly, Layout::SortedBase];
+
+/// Where the marks are when an erasure begins.
+#[derive(Clone, Copy, PartialEq)]
+enum Place {
+    YoungLayer,
+    Base,
+    /// In records that an earlier release has dropped.
+    Dropped,
+}
+
+const PLACES: [Place; 2] = [Place::YoungLayer, Place::Base];
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -86,8 +96,8 @@ impl Subject {
         Subject { disk, store, driver: Driver::new(), random: ChaCha8Rng::seed_from_u64(seed) }
     }
 
-    /// Returns a store whose marks are all deleted, but not compacted, and its keys and values. A base has the marks.
-    fn with_marks(seed: u64, layout: Layout) -> (Subject, Model) {
+    /// Returns a store whose marks are all deleted, but not compacted, and its keys and values.
+    fn with_marks(seed: u64, place: Place) -> (Subject, Model) {
         let mut subject = Subject::open(Image::default(), seed);
         let mut model = Model::new();
         let mut marked = Vec::new();
@@ -132,13 +142,12 @@ impl Subject {
                 subject.settle();
             }
         }
-        if layout == Layout::SortedBase {
+        if place == Place::Base {
             // The record of this value stays in its extent, and the last put replaces the other one.
             marked.push(b"large".to_vec());
             subject.put(b"large", 1, &[MARK, &random_bytes(seed, 40_000)].concat(), 0);
             subject.put(b"last", 1, MARK, 0);
             model.insert(b"swept".to_vec(), subject.put(b"swept", 0, b"", 0));
-            subject.store.add_base().unwrap();
             subject.store.compact(subject.store.revision()).unwrap();
             subject.store.publish();
             subject.driver.sweep(&mut subject.store);
@@ -167,6 +176,12 @@ impl Subject {
         subject.store.set_compression(None);
         let written = subject.store.begin_extents(usize::MAX).unwrap().run(&mut |_| ()).unwrap();
         subject.store.end_extents(written).unwrap();
+        if place == Place::Dropped {
+            let Subject { disk, mut store, .. } = Subject::open(subject.disk.image(), seed);
+            store.compact(store.revision() - 1).unwrap();
+            store.close_as_earlier_release(i64::MAX).unwrap();
+            subject.disk = disk;
+        }
         (Subject::open(subject.disk.image(), seed), model)
     }
 
@@ -214,8 +229,8 @@ impl Subject {
     }
 }
 
-fn erase_beside_writes(seed: u64, layout: Layout) -> Result<(), String> {
-    erase(seed, layout, Start::Request)
+fn erase_beside_writes(seed: u64, place: Place) -> Result<(), String> {
+    erase(seed, place, Start::Request)
 }
 
 #[derive(PartialEq)]
@@ -224,9 +239,9 @@ enum Start {
     Automatic,
 }
 
-fn erase(seed: u64, layout: Layout, start: Start) -> Result<(), String> {
+fn erase(seed: u64, place: Place, start: Start) -> Result<(), String> {
     let is_automatic = start == Start::Automatic;
-    let (mut subject, mut model) = Subject::with_marks(seed, layout);
+    let (mut subject, mut model) = Subject::with_marks(seed, place);
     if is_automatic {
         subject.store.compact(subject.store.revision()).unwrap();
         subject.store.publish();
@@ -236,7 +251,7 @@ fn erase(seed: u64, layout: Layout, start: Start) -> Result<(), String> {
     }
     subject.run_while(|subject| {
         subject.driver.now += Duration::from_millis(if is_automatic { 100 } else { 0 });
-        if layout == Layout::SortedBase {
+        if place == Place::Base {
             subject.store.lend_pages(256 << 10).unwrap();
         }
         let key = model.keys().nth(subject.random.random_range(0..model.len())).unwrap().clone();
@@ -264,12 +279,10 @@ fn erase(seed: u64, layout: Layout, start: Start) -> Result<(), String> {
 
 #[test]
 fn no_mark_remains_and_the_search_finds_each_part_that_is_left_out() {
-    use ErasureFault::{
-        KeepsDictionaries, KeepsDroppedRecords, KeepsFreePages, KeepsSeparators, KeepsUnusedBytes,
-    };
-    let erase_beside_writes = |seed| erase_beside_writes(seed, Layout::HistoryOnly);
+    use ErasureFault::{KeepsDictionaries, KeepsFreePages, KeepsSeparators, KeepsUnusedBytes};
+    let erase_beside_writes = |seed| erase_beside_writes(seed, Place::YoungLayer);
     on_all_cores(harness::test_size::seeds(0..by_size(2, 2, 400)), erase_beside_writes).unwrap();
-    for fault in [KeepsDroppedRecords, KeepsDictionaries, KeepsUnusedBytes, KeepsSeparators, KeepsFreePages] {
+    for fault in [KeepsDictionaries, KeepsUnusedBytes, KeepsSeparators, KeepsFreePages] {
         fault.plant();
         assert!(erase_beside_writes(0).is_err(), "{fault:?} was not found");
     }
@@ -278,22 +291,28 @@ fn no_mark_remains_and_the_search_finds_each_part_that_is_left_out() {
 #[test]
 fn no_mark_remains_in_a_base() {
     let seeds = harness::test_size::seeds(0..by_size(2, 4, 100));
-    on_all_cores(seeds, |seed| erase_beside_writes(seed, Layout::SortedBase)).unwrap();
+    on_all_cores(seeds, |seed| erase_beside_writes(seed, Place::Base)).unwrap();
     ErasureFault::KeepsDictionaries.plant();
-    assert!(erase_beside_writes(0, Layout::SortedBase).is_err());
+    assert!(erase_beside_writes(0, Place::Base).is_err());
+}
+
+#[test]
+fn no_mark_remains_of_the_records_that_an_earlier_release_has_dropped() {
+    let seeds = harness::test_size::seeds(0..by_size(1, 2, 100));
+    on_all_cores(seeds, |seed| erase_beside_writes(seed, Place::Dropped)).unwrap();
 }
 
 #[test]
 fn an_automatic_erasure_leaves_no_mark() {
-    for layout in LAYOUTS {
+    for place in PLACES {
         let seeds = harness::test_size::seeds(0..by_size(2, 2, 100));
-        on_all_cores(seeds, |seed| erase(seed, layout, Start::Automatic)).unwrap();
+        on_all_cores(seeds, |seed| erase(seed, place, Start::Automatic)).unwrap();
     }
 }
 
 #[test]
 fn an_automatic_erasure_waits_for_its_rate_until_a_request_takes_it_over() {
-    let (mut subject, model) = Subject::with_marks(0, Layout::SortedBase);
+    let (mut subject, model) = Subject::with_marks(0, Place::Base);
     subject.store.compact(subject.store.revision()).unwrap();
     subject.store.publish();
     subject.driver.schedules.defragmenter.erase_automatically();
@@ -311,7 +330,7 @@ fn an_automatic_erasure_waits_for_its_rate_until_a_request_takes_it_over() {
 /// Each rewrite is interrupted once it has reached the base.
 #[test]
 fn a_rewrite_reaches_the_values_in_runs_also_after_a_restart() {
-    let (mut subject, model) = Subject::with_marks(0, Layout::SortedBase);
+    let (mut subject, model) = Subject::with_marks(0, Place::Base);
     subject.store.compact(subject.store.revision()).unwrap();
     subject.store.publish();
     subject.driver.sweep(&mut subject.store);
@@ -354,11 +373,11 @@ fn the_search_looks_into_zstd_frames() {
 
 #[test]
 fn a_power_cut_during_an_erasure_loses_nothing() {
-    LAYOUTS.into_iter().for_each(cut_power_during_erasure);
+    PLACES.into_iter().for_each(cut_power_during_erasure);
 }
 
-fn cut_power_during_erasure(layout: Layout) {
-    let (mut subject, model) = Subject::with_marks(1, layout);
+fn cut_power_during_erasure(place: Place) {
+    let (mut subject, model) = Subject::with_marks(1, place);
     let start = subject.disk.image();
     let mut loader = ImageLoader::new();
     subject.request();
@@ -381,7 +400,7 @@ fn cut_power_during_erasure(layout: Layout) {
 
 #[test]
 fn the_pages_of_a_view_are_erased_after_it_is_dropped() {
-    let (mut subject, model) = Subject::with_marks(2, Layout::HistoryOnly);
+    let (mut subject, model) = Subject::with_marks(2, Place::YoungLayer);
     let view = subject.store.reader().view();
     let hash = view.hash_all().unwrap();
     subject.request();
@@ -396,7 +415,7 @@ fn the_pages_of_a_view_are_erased_after_it_is_dropped() {
 
 #[test]
 fn a_request_during_a_run_erases_what_was_compacted_since_its_start() {
-    let (mut subject, model) = Subject::with_marks(3, Layout::HistoryOnly);
+    let (mut subject, model) = Subject::with_marks(3, Place::YoungLayer);
     let generation = subject.store.open_info().generation;
     subject.driver.schedules.defragmenter.request(Goal::Erase);
     subject.run_while(|subject| subject.store.open_info().generation < generation + 2);
@@ -408,11 +427,11 @@ fn a_request_during_a_run_erases_what_was_compacted_since_its_start() {
 
 #[test]
 fn a_file_that_cannot_grow_is_erased() {
-    LAYOUTS.into_iter().for_each(erase_on_full_disk);
+    PLACES.into_iter().for_each(erase_on_full_disk);
 }
 
-fn erase_on_full_disk(layout: Layout) {
-    let (mut subject, mut model) = Subject::with_marks(4, layout);
+fn erase_on_full_disk(place: Place) {
+    let (mut subject, mut model) = Subject::with_marks(4, place);
     subject.settle();
     subject.disk.configure(|behavior| behavior.full = true);
     for number in 0_u32.. {
@@ -430,7 +449,7 @@ fn erase_on_full_disk(layout: Layout) {
 
 #[test]
 fn zeros_without_space_are_reported() {
-    let (mut subject, model) = Subject::with_marks(5, Layout::HistoryOnly);
+    let (mut subject, model) = Subject::with_marks(5, Place::YoungLayer);
     subject.request();
     subject.run_while(|subject| !subject.driver.schedules.is_erasing());
     subject.disk.configure(|behavior| {
@@ -443,11 +462,11 @@ fn zeros_without_space_are_reported() {
 
 #[test]
 fn a_tool_erases_and_compresses_no_plain_value() {
-    LAYOUTS.into_iter().for_each(erase_with_tool);
+    PLACES.into_iter().for_each(erase_with_tool);
 }
 
-fn erase_with_tool(layout: Layout) {
-    let (mut subject, mut model) = Subject::with_marks(6, layout);
+fn erase_with_tool(place: Place) {
+    let (mut subject, mut model) = Subject::with_marks(6, place);
     let secrets: Vec<_> = (0..40).map(|number| format!("/registry/secrets/{number}").into_bytes()).collect();
     model.extend(secrets.iter().map(|key| (key.clone(), subject.put(key, 2, b"", 0))));
     subject.store.compact(subject.store.revision()).unwrap();
@@ -466,7 +485,6 @@ fn erase_with_tool(layout: Layout) {
 #[test]
 fn a_compressed_blind_put_stays_readable() {
     let mut subject = Subject::open(Image::default(), 0);
-    subject.store.add_base().unwrap();
     let mut model = Model::new();
     for _ in 0..3 {
         for number in 0..100 {

@@ -83,7 +83,7 @@ impl Driver {
         panic!("the writes do not end");
     }
 
-    /// Runs steps until the sweep of a base and the checkpoints have had no work for a while.
+    /// Runs steps until the sweep and the checkpoints have had no work for a while.
     pub(super) fn sweep(&mut self, store: &mut Store) {
         let mut quiet_steps = 0;
         for _ in 0..20_000 {
@@ -100,7 +100,7 @@ impl Driver {
         panic!("the sweep does not end: {:?}, {:?}", store.sizes(), store.checkpoint_backlog());
     }
 
-    /// Simulates the slowest possible disk: compaction repacks as much as it may before each write completes. Returns
+    /// Simulates the slowest possible disk: the sweep copies as much as it may before each write completes. Returns
     /// how often a checkpoint ran out of space.
     fn compact(&mut self, store: &mut Store) -> u32 {
         let mut writing = None;
@@ -185,7 +185,6 @@ fn with_reserve(dir: &tempfile::TempDir, free_bytes: u64) -> (Store, Driver) {
 
 fn with_reserve_in(file: &Arc<FailingFile>, free_bytes: u64) -> (Store, Driver) {
     let mut store = Store::open(file.clone(), Options::default()).unwrap();
-    store.add_base().unwrap();
     let mut driver = Driver::new();
     for key in 0..48 {
         put(&mut store, key, 256 << 10);
@@ -196,15 +195,8 @@ fn with_reserve_in(file: &Arc<FailingFile>, free_bytes: u64) -> (Store, Driver) 
 }
 
 /// A store of 12 MiB and a view of it. A compaction then drops three of every four records.
-fn compacting_beside_a_view(
-    file: &Arc<FailingFile>,
-    free_bytes: u64,
-    has_base: bool,
-) -> (Store, Driver, engine::View) {
+fn compacting_beside_a_view(file: &Arc<FailingFile>, free_bytes: u64) -> (Store, Driver, engine::View) {
     let mut store = Store::open(file.clone(), Options::default()).unwrap();
-    if has_base {
-        store.add_base().unwrap();
-    }
     let mut driver = Driver::new();
     for number in 0..3072 {
         put(&mut store, if number % 4 == 0 { number } else { 1 }, 4 << 10);
@@ -219,10 +211,10 @@ fn compacting_beside_a_view(
 
 #[test]
 fn maintenance_leaves_a_small_disk_to_a_backup() {
-    for (has_priority, has_base) in [(false, true), (true, true), (true, false)] {
+    for has_priority in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let file = Arc::new(FailingFile::open(&dir.path().join("db")));
-        let (mut store, mut driver, view) = compacting_beside_a_view(&file, 5 << 20, has_base);
+        let (mut store, mut driver, view) = compacting_beside_a_view(&file, 5 << 20);
         let priority = has_priority.then(|| view.prioritize());
         driver.schedules.defragmenter.request(Goal::Shrink);
         for step in 0..2000 {
@@ -391,8 +383,13 @@ fn a_rewrite_that_fills_the_disk_skips_no_value() {
     }
 }
 
-/// Puts `keys` values of 1,000 bytes in a scattered order. Then the file cannot grow, and more puts fill it.
-fn fill_disk(dir: &tempfile::TempDir, keys: u64, has_base: bool) -> (Arc<FailingFile>, Store, Driver) {
+/// Puts `keys` values of 1,000 bytes in a scattered order, and calls `then`. Then the file cannot grow, and more puts fill
+/// it.
+fn fill_disk(
+    dir: &tempfile::TempDir,
+    keys: u64,
+    then: fn(&mut Store, &mut Driver),
+) -> (Arc<FailingFile>, Store, Driver) {
     let file = Arc::new(FailingFile::open(&dir.path().join("db")));
     let mut store = Store::open(file.clone(), Options::default()).unwrap();
     let mut driver = Driver::new();
@@ -402,12 +399,7 @@ fn fill_disk(dir: &tempfile::TempDir, keys: u64, has_base: bool) -> (Arc<Failing
             driver.write_all(&mut store);
         }
     }
-    if has_base {
-        store.add_base().unwrap();
-        store.compact(store.revision()).unwrap();
-        store.publish();
-        driver.sweep(&mut store);
-    }
+    then(&mut store, &mut driver);
     driver.write_all(&mut store);
     file.max_bytes.store(store.sizes().file_bytes, Ordering::Relaxed);
     for key in keys.. {
@@ -433,9 +425,11 @@ fn assert_intact(file: &FailingFile, store: &Store, keys: u64) {
 #[test]
 fn an_old_file_converts_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, mut store, mut driver) = fill_disk(&dir, 12_000, false);
+    let (file, store, _) = fill_disk(&dir, 12_000, |_, _| ());
     let keys = store.contents().count(&engine::KeyRange::all(), 0).unwrap();
-    store.add_base().unwrap();
+    store.close_as_earlier_release(0).unwrap();
+    let mut store = Store::open(file.clone(), Options::default()).unwrap();
+    let mut driver = Driver::new();
     store.compact(store.revision()).unwrap();
     store.publish();
     driver.sweep(&mut store);
@@ -447,7 +441,11 @@ fn an_old_file_converts_on_a_full_disk() {
 fn deletions_free_the_space_of_a_base_on_a_full_disk() {
     const KEYS: u64 = 12_000;
     let dir = tempfile::tempdir().unwrap();
-    let (file, mut store, mut driver) = fill_disk(&dir, KEYS, true);
+    let (file, mut store, mut driver) = fill_disk(&dir, KEYS, |store, driver| {
+        store.compact(store.revision()).unwrap();
+        store.publish();
+        driver.sweep(store);
+    });
     let keys = store.contents().count(&engine::KeyRange::all(), 0).unwrap();
     let before = store.sizes().in_use_bytes;
     for key in (0..KEYS).step_by(6) {
@@ -467,7 +465,6 @@ fn deletions_free_the_space_of_a_base_on_a_full_disk() {
 /// A store of this many MiB, of which the sweep has moved nothing yet.
 fn with_unswept_history(mib: u64) -> (Store, Driver) {
     let mut store = Store::open(Arc::new(crate::campaign::memory_file()), Options::default()).unwrap();
-    store.add_base().unwrap();
     (0..mib * 64).for_each(|key| put(&mut store, key, 16 << 10));
     store.compact(store.revision()).unwrap();
     store.checkpoint_now().unwrap();

@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::script::Step::{
-    self, AddBase, Batch, Checkpoint, Compact, DeleteRange, Extents, Repack, Slice, Slices, Sweep,
+    self, Batch, Checkpoint, Compact, DeleteRange, Extents, Slice, Slices, Sweep, Upgrade,
 };
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 use super::script::{Runner, fingerprint, options};
@@ -25,17 +25,16 @@ const PAGE: usize = 4096;
 const NAME: &str = "db";
 
 /// The files: a short last extent, dropped records, large values, long keys, many free pages before the used ones,
-/// compressed values, a sorted base, and one that was added in the middle of a compaction.
+/// compressed values, runs, and a sweep that continues the compaction of an earlier release.
 const SAMPLES: &[&[Step]] = &[
     &[Batch(8, Small)],
     &[Batch(120, Small), Checkpoint, Batch(30, Small)],
-    &[Batch(60, Mixed), Checkpoint, Compact(60), Slice(60)],
+    &[Batch(60, Mixed), Checkpoint, Compact(60), Upgrade(100)],
     &[Batch(9, Large), Checkpoint, Batch(20, Mixed)],
     &[Batch(12, LongKeys), Checkpoint, Batch(20, Small)],
     &[Batch(30, Large), Checkpoint, Batch(200, Small), Checkpoint, Compact(100), Slices, Checkpoint],
     &[Batch(9, Large), Extents(0), Batch(9, Mixed)],
     &[
-        AddBase,
         Batch(10, Large),
         Checkpoint,
         Compact(100),
@@ -45,7 +44,7 @@ const SAMPLES: &[&[Step]] = &[
         Sweep,
         Batch(20, Mixed),
     ],
-    &[Batch(60, Mixed), Checkpoint, Compact(60), Slice(60), AddBase, Slice(4), Batch(4, Mixed)],
+    &[Batch(60, Mixed), Checkpoint, Compact(60), Upgrade(50), Slice(4), Batch(4, Mixed)],
 ];
 
 /// What the writer does after the flip. Each script starts with another path that copies or interprets stored bytes.
@@ -53,7 +52,7 @@ const SCRIPTS: &[&[Step]] = &[
     &[Batch(30, Small), Batch(4, LongKeys), Checkpoint],
     &[DeleteRange, DeleteRange, Checkpoint],
     &[Compact(100), Slices, Checkpoint],
-    &[Repack(1), Checkpoint],
+    &[Slices, Checkpoint],
     &[Step::Defragment(8)],
 ];
 

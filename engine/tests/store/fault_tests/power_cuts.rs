@@ -12,7 +12,7 @@ use harness::test_size;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::script::{Layout, Runner, Step, fingerprint, options, random_script};
+use super::script::{Runner, Step, Values, fingerprint, options, random_script};
 use crate::campaign::{on_all_cores, plant, scaled};
 use crate::crash_loop::{ImageLoader, Recorded, Subject, Tried, crash, sum};
 
@@ -33,13 +33,11 @@ fn record(
     start: Image,
     opened: u64,
     steps: usize,
-    layout: Layout,
 ) -> Result<Recorded<States>, Error> {
     let disk = Disk::recording(start.clone());
     disk.note(Note::Durable(opened));
     let mut runner = Runner::new(disk.clone(), open(&disk)?, random.random());
-    let layout = if runner.store.has_base() { Layout::SortedBase } else { layout };
-    for step in random_script(random, steps, layout) {
+    for step in random_script(random, steps) {
         runner.step(step)?;
         if step == Step::Reopen {
             let states = std::mem::take(&mut runner.states);
@@ -124,14 +122,38 @@ impl Subject for StoreSubject {
         state: u64,
         _: &States,
     ) -> Result<Recorded<States>, String> {
-        record(random, image, state, 6, Layout::HistoryOnly).map_err(|e| e.to_string())
+        record(random, image, state, 6).map_err(|e| e.to_string())
     }
 }
 
-pub(crate) fn campaign(seeds: Range<u64>, layout: Layout) -> Result<Tried, String> {
+/// The file on which a script begins.
+#[derive(Clone, Copy)]
+pub(crate) enum Start {
+    Empty,
+    /// Its last compaction has ended at any point.
+    EarlierRelease,
+}
+
+impl Start {
+    /// Also returns the number of its state.
+    fn image(self, random: &mut ChaCha8Rng) -> Result<(Image, u64), Error> {
+        use Step::{Batch, Compact, Extents, Upgrade};
+        let Start::EarlierRelease = self else { return Ok((Image::default(), 0)) };
+        let disk = Disk::default();
+        let mut runner = Runner::new(disk.clone(), open(&disk)?, random.random());
+        let writes =
+            [Batch(4, Values::Large), Batch(3, Values::LongKeys), Extents(0), Batch(20, Values::Mixed)];
+        let end = [Compact(random.random_range(0..=100)), Upgrade(random.random_range(0..150))];
+        writes.into_iter().chain(end).try_for_each(|step| runner.step(step))?;
+        Ok((disk.image(), runner.store.applied().term))
+    }
+}
+
+pub(crate) fn campaign(seeds: Range<u64>, start: Start) -> Result<Tried, String> {
     let tried = on_all_cores(seeds, |seed| {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
-        let first = record(random, Image::default(), 0, 24, layout).map_err(|e| e.to_string())?;
+        let (image, state) = start.image(random).map_err(|e| e.to_string())?;
+        let first = record(random, image, state, 24).map_err(|e| e.to_string())?;
         let mut tried = Tried::default();
         crash::<StoreSubject>(random, &mut ImageLoader::new(), &first, 0, &mut tried)?;
         Ok(tried)
@@ -139,13 +161,12 @@ pub(crate) fn campaign(seeds: Range<u64>, layout: Layout) -> Result<Tried, Strin
     Ok(sum(&tried))
 }
 
-/// Half of the stores with a base get it in the middle of their script. `check` finds a page that is neither used nor
-/// free, so no lent page is leaked.
+/// `check` finds a page that is neither used nor free, so no lent page is leaked.
 #[test]
 fn every_state_of_a_store_opens_to_a_checkpoint() {
     plant(EngineFault::DenseLabels);
-    let tried = sum(&[(Layout::SortedBase, RUNS), (Layout::HistoryOnly, RUNS / 3)]
-        .map(|(layout, runs)| campaign(test_size::seeds(0..scaled(runs)), layout).unwrap()));
+    let tried = sum(&[(Start::Empty, RUNS), (Start::EarlierRelease, RUNS / 3)]
+        .map(|(start, runs)| campaign(test_size::seeds(0..scaled(runs)), start).unwrap()));
     let all: u64 = tried.iter().sum();
     println!("{all} states of the store's file, by crashes in a row: {tried:?}");
     if test_size::has_usual_seeds() {

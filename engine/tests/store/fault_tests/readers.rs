@@ -1,4 +1,4 @@
-//! A store on real threads. Three readers check and audit their views, while the writer writes, compacts, repacks,
+//! A store on real threads. Three readers check and audit their views, while the writer writes, compacts,
 //! defragments and swaps, and a fourth thread writes checkpoints. With debug assertions, freed pages are overwritten
 //! with a pattern. The seed determines what each thread does, and the OS determines the interleaving.
 
@@ -184,9 +184,6 @@ impl Writer {
         }
         if self.store.compaction_pending() {
             self.store.compact_slice(self.random.random_range(1..60))?;
-        }
-        if self.random.random_range(0..4) == 0 {
-            self.store.repack_slice(20, 20_000)?;
         }
         self.defragment()?;
         self.store.publish();
@@ -397,13 +394,8 @@ fn run(seed: u64, steps: u64) -> Result<Coverage, String> {
         let write = || {
             // Some views are held for a long time before they are checked.
             let mut held = Vec::new();
-            // Of four stores, two have a base from the start, one gets it in the middle, and one has none.
-            let base_at = [0, steps / 2, 0, steps][seed as usize % 4];
             writer.store.set_base_shape(super::script::WIDE);
-            for step in 0..steps {
-                if step == base_at {
-                    writer.store.add_base()?;
-                }
+            for _ in 0..steps {
                 writer.step()?;
                 if writer.random.random_range(0..2) == 0 {
                     held.push((writer.store.reader().view(), writer.model.clone()));

@@ -55,13 +55,10 @@ fn apply(store: &mut Store, log: &[Entry]) {
 }
 
 /// Applies the rest of the log with a slice of compaction after each entry and a checkpoint after every
-/// few; returns the first storage error. The store gets a base before the entry at `base_at`.
-fn run(store: &mut Store, log: &[Entry], base_at: u64) -> Result<(), Error> {
+/// few; returns the first storage error.
+fn run(store: &mut Store, log: &[Entry]) -> Result<(), Error> {
     store.set_base_shape(engine::BaseShape::TINY);
     while store.applied().index < log.len() as u64 {
-        if store.applied().index == base_at {
-            store.add_base()?;
-        }
         apply(store, log);
         store.compact_slice(2)?;
         if store.applied().index.is_multiple_of(11) {
@@ -93,18 +90,13 @@ fn fingerprint(store: &mut Store) -> (Vec<u32>, Vec<u64>, Vec<Vec<u8>>, Vec<usiz
 
 #[test]
 fn a_fault_at_any_operation_loses_nothing_durable() {
-    // The base comes at once, in the middle, or never.
-    [0, 30, u64::MAX].into_iter().for_each(fail_each_operation);
-}
-
-fn fail_each_operation(base_at: u64) {
     let seed = harness::test_size::seed(1);
-    println!("seed {seed}, a base at {base_at}");
+    println!("seed {seed}");
     let log = log(sized(56, 80), &mut ChaCha8Rng::seed_from_u64(seed));
     let open = |disk: &Disk| Store::open(Arc::new(disk.database()), Options::default());
     let intact = Disk::default();
     let mut store = open(&intact).unwrap();
-    run(&mut store, &log, base_at).unwrap();
+    run(&mut store, &log).unwrap();
     let expected = fingerprint(&mut store);
     let operations = intact.operations();
     assert!(operations > 20, "{operations} operations are too few");
@@ -115,7 +107,7 @@ fn fail_each_operation(base_at: u64) {
         let durable = match open(&disk) {
             Err(_) => 0,
             Ok(mut store) => {
-                let error = run(&mut store, &log, base_at).expect_err("the fault is reached");
+                let error = run(&mut store, &log).expect_err("the fault is reached");
                 assert!(matches!(error, Error::Io { .. }) && disk.failed().is_some(), "{error}");
                 store.durable_applied().index
             }
@@ -124,7 +116,7 @@ fn fail_each_operation(base_at: u64) {
         let mut store = open(&disk).unwrap_or_else(|error| panic!("after a fault at {fails_at}: {error}"));
         let applied = store.applied().index;
         assert!(applied >= durable, "fault at {fails_at}: {applied} applied, {durable} had been durable");
-        run(&mut store, &log, base_at).unwrap();
+        run(&mut store, &log).unwrap();
         assert_eq!(fingerprint(&mut store), expected, "after a fault at {fails_at}");
     }
 }

@@ -12,11 +12,11 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::power_cuts::recover;
-use super::script::{Layout, Runner, Step, options, random_script};
+use super::script::{Runner, Step, options, random_script};
 use crate::campaign::{on_all_cores, plant, scaled};
 use crate::crash_loop::ImageLoader;
 
-const RUNS: u64 = 30;
+const RUNS: u64 = 40;
 const SAMPLING: Sampling = Sampling { exhaustive_up_to: 2, samples: 5 };
 
 fn open(disk: &Disk, seed: u64) -> Result<Runner, Error> {
@@ -59,11 +59,11 @@ fn restart_and_cut(
 }
 
 /// Returns the number of process deaths and of states tried.
-pub(crate) fn campaign(seeds: std::ops::Range<u64>, layout: Layout) -> Result<[usize; 2], String> {
+pub(crate) fn campaign(seeds: std::ops::Range<u64>) -> Result<[usize; 2], String> {
     let all = on_all_cores(seeds, |seed| {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let without_reopening = |random: &mut ChaCha8Rng, steps| {
-            let mut script = random_script(random, steps, layout);
+            let mut script = random_script(random, steps);
             script.retain(|step| *step != Step::Reopen);
             script
         };
@@ -95,11 +95,10 @@ pub(crate) fn campaign(seeds: std::ops::Range<u64>, layout: Layout) -> Result<[u
 #[test]
 fn the_state_that_a_restart_opens_is_durable() {
     plant(EngineFault::DenseLabels);
-    for (layout, runs) in [(Layout::SortedBase, scaled(RUNS)), (Layout::HistoryOnly, scaled(RUNS / 3))] {
-        let [ended, tried] = campaign(test_size::seeds(0..runs), layout).unwrap();
-        println!("{layout:?}: {ended} processes ended at a sync, {tried} states after the next one");
-        if test_size::has_usual_seeds() {
-            assert!(ended >= runs as usize * 4 && tried >= ended * 5, "{ended}, {tried}");
-        }
+    let runs = scaled(RUNS);
+    let [ended, tried] = campaign(test_size::seeds(0..runs)).unwrap();
+    println!("{ended} processes ended at a sync, {tried} states after the next one");
+    if test_size::has_usual_seeds() {
+        assert!(ended >= runs as usize * 4 && tried >= ended * 5, "{ended}, {tried}");
     }
 }

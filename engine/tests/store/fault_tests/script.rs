@@ -1,6 +1,8 @@
 //! Scripts that drive a store with batches of log entries and maintenance. There is no log, so a crash loses the
 //! changes after the last checkpoint.
 
+use std::sync::Arc;
+
 use engine::{
     Applied, BaseShape, CompactError, Defragment, Error, KeyRange, Options, Store, SweepStep, Swept, View,
 };
@@ -17,13 +19,6 @@ pub(crate) const WIDE: BaseShape = BaseShape {
     window_bytes: 128 << 10,
     ..BaseShape::TINY
 };
-
-/// Whether the store of a random script has a sorted base, from its start or from some step on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Layout {
-    HistoryOnly,
-    SortedBase,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Values {
@@ -53,8 +48,6 @@ impl Entry {
         match self {
             Entry::Write(seed, values) => {
                 let random = &mut ChaCha8Rng::seed_from_u64(seed);
-                // Only a partition without leases has blind puts.
-                let has_few_leases = store.has_base();
                 let mut write = store.begin();
                 for _ in 0..random.random_range(1..5) {
                     let number = random.random_range(0..KEYS);
@@ -63,7 +56,8 @@ impl Entry {
                         write.delete(&key)?;
                     } else {
                         let lease = [0, 0, 5, 6][random.random_range(0..4)];
-                        let lease = if has_few_leases && number % 4 != 1 { 0 } else { lease };
+                        // Only a partition without leases has blind puts.
+                        let lease = if number % 4 != 1 { 0 } else { lease };
                         write.put(&key, &value(random, values), lease)?;
                     }
                 }
@@ -120,7 +114,7 @@ pub(crate) enum Step {
     DeleteRange,
     /// Compacts this percentage of the uncompacted revisions.
     Compact(i64),
-    /// One compaction slice of this many records.
+    /// One slice of compaction: up to this many swept extents, or a step of the sweep.
     Slice(usize),
     /// Compaction slices until the compaction is done.
     Slices,
@@ -129,8 +123,6 @@ pub(crate) enum Step {
     CheckpointUnderLoad(u64),
     /// An early write of extents with this many concurrent batches, each followed by a full compaction.
     Extents(u64),
-    /// Repacks all extents that are more than this percentage dropped.
-    Repack(u8),
     /// A full defragmentation in slices of this many pages, with batches and checkpoints between them.
     Defragment(usize),
     /// Holds the newest view.
@@ -139,7 +131,9 @@ pub(crate) enum Step {
     Release,
     ReleaseMemory,
     Reopen,
-    AddBase,
+    /// Turns the store into one of an earlier release, whose compaction has reached this percentage, and opens that.
+    /// The sweep must not have begun.
+    Upgrade(i64),
     /// Lends this many KiB to the sweep, or takes the pages back.
     Lend(u64),
     /// Begins up to two steps of the sweep.
@@ -164,6 +158,7 @@ pub(crate) struct Runner {
     /// The steps of the sweep that have written to lent pages.
     pub(crate) lent_writes: u64,
     state: u64,
+    seed: u64,
     compresses: bool,
 }
 
@@ -177,7 +172,6 @@ impl Runner {
         // Plain extents are written early in other ways than compressed ones, so a third of the runs has them.
         let compresses = seed % 3 != 1;
         store.set_compression(compresses.then(super::compression));
-        // Neither matters without a base.
         store.set_base_shape(if seed % 4 == 3 { BaseShape::TINY } else { WIDE });
         store.set_blind_puts(seed % 5 != 4);
         let state = store.applied().term;
@@ -190,6 +184,7 @@ impl Runner {
             sweeps: Vec::new(),
             swept: Vec::new(),
             lent_writes: 0,
+            seed,
             compresses,
             state,
         };
@@ -232,11 +227,6 @@ impl Runner {
             Step::Checkpoint => self.checkpoint(0),
             Step::CheckpointUnderLoad(batches) => self.checkpoint(batches),
             Step::Extents(batches) => self.extents(batches),
-            Step::Repack(percent) => {
-                while !self.store.repack_slice(percent, 20_000)?.done {}
-                self.publish();
-                Ok(())
-            }
             Step::Defragment(pages) => self.defragment(pages),
             Step::Hold => {
                 let view = self.store.reader().view();
@@ -256,9 +246,13 @@ impl Runner {
             }
             // Only the caller knows how to reopen.
             Step::Reopen => Ok(()),
-            Step::AddBase => {
-                self.store.add_base()?;
-                self.publish();
+            Step::Upgrade(percent) => {
+                let unused = Store::open(Arc::new(crate::campaign::memory_file()), options())?;
+                let store = std::mem::replace(&mut self.store, unused);
+                let scanned = (store.compact_revision() + 1) * percent / 100;
+                store.close_as_earlier_release(scanned)?;
+                let store = Store::open(Arc::new(self.disk.database()), options())?;
+                *self = Runner::new(self.disk.clone(), store, self.seed);
                 Ok(())
             }
             Step::Lend(kib) => self.store.lend_pages(kib << 10),
@@ -418,15 +412,10 @@ pub(crate) fn fingerprint(view: &View) -> Result<u32, Error> {
     Ok(sum)
 }
 
-pub(crate) fn random_script(random: &mut ChaCha8Rng, steps: usize, layout: Layout) -> Vec<Step> {
-    use Step::{AddBase, Batch, BeginSweeps, Compact, EndSweeps, Lend, RunSweeps, Sweep};
-    let mut script = random_steps(random, steps);
-    if layout == Layout::HistoryOnly {
-        return script;
-    }
-    let late = script.split_off(if random.random() { 0 } else { random.random_range(0..steps / 2) });
-    script.push(AddBase);
-    for step in late {
+pub(crate) fn random_script(random: &mut ChaCha8Rng, steps: usize) -> Vec<Step> {
+    use Step::{Batch, BeginSweeps, Compact, EndSweeps, Lend, RunSweeps, Sweep};
+    let mut script = Vec::new();
+    for step in random_steps(random, steps) {
         script.push(step);
         match random.random_range(0..12) {
             0 | 1 => script.extend([Batch(6, Values::Large), Compact(90), Lend(256), BeginSweeps]),
@@ -453,8 +442,7 @@ fn random_steps(random: &mut ChaCha8Rng, steps: usize) -> Vec<Step> {
             11..13 => Step::DeleteRange,
             13..16 => Step::Compact(random.random_range(10..=100)),
             16..18 => Step::Slice(random.random_range(1..40)),
-            18 => Step::Slices,
-            19 => Step::Repack(random.random_range(1..60)),
+            18..20 => Step::Slices,
             20 => Step::Defragment(random.random_range(1..30)),
             21..24 => Step::Checkpoint,
             24..27 => Step::CheckpointUnderLoad(random.random_range(1..4)),

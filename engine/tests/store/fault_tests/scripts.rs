@@ -1,8 +1,8 @@
 //! The scripts in which every disk operation fails once. The order of steps matters, so many differ only in that.
 
 use super::script::Step::{
-    self, AddBase, Batch, BeginSweeps, Checkpoint, CheckpointUnderLoad, Compact, Defragment, DeleteRange,
-    EndSweeps, Extents, Hold, Lend, Release, ReleaseMemory, Reopen, Repack, RunSweeps, Slice, Slices, Sweep,
+    self, Batch, BeginSweeps, Checkpoint, CheckpointUnderLoad, Compact, Defragment, DeleteRange, EndSweeps,
+    Extents, Hold, Lend, Release, ReleaseMemory, Reopen, RunSweeps, Slice, Slices, Sweep,
 };
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 
@@ -268,7 +268,6 @@ pub(crate) const SCRIPTS: &[Script] = &[
             Batch(12, Large),
             Compact(100),
             Slices,
-            Repack(1),
             Checkpoint,
             Defragment(30),
             Checkpoint,
@@ -309,34 +308,23 @@ pub(crate) const SCRIPTS: &[Script] = &[
             Reopen,
         ],
     ),
-    ("repack", &[Batch(40, Mixed), Checkpoint, Compact(70), Slices, Repack(10), Checkpoint]),
+    ("sweep a part", &[Batch(40, Mixed), Checkpoint, Compact(70), Sweep, Checkpoint]),
     (
-        "repack during a checkpoint",
+        "sweep during a checkpoint",
         &[
             Batch(40, Mixed),
             Checkpoint,
             Compact(80),
-            Slices,
+            Slice(9),
             CheckpointUnderLoad(2),
-            Repack(1),
+            Slices,
             CheckpointUnderLoad(2),
             Reopen,
         ],
     ),
     (
-        "repack large values under a view",
-        &[
-            Batch(12, Large),
-            Checkpoint,
-            Hold,
-            Compact(60),
-            Slices,
-            Repack(1),
-            Checkpoint,
-            Release,
-            Checkpoint,
-            Reopen,
-        ],
+        "sweep large values under a view",
+        &[Batch(12, Large), Checkpoint, Hold, Compact(60), Sweep, Checkpoint, Release, Checkpoint, Reopen],
     ),
     (
         "mixed workload",
@@ -434,37 +422,21 @@ pub(crate) const SCRIPTS: &[Script] = &[
         &[Batch(12, Large), Checkpoint, ReleaseMemory, Reopen, Batch(3, Large), Checkpoint, ReleaseMemory],
     ),
     (
-        "repack after reopening",
+        "sweep after reopening",
         &[
             Batch(40, Mixed),
             Checkpoint,
             Compact(70),
-            Slices,
+            Slice(9),
             Checkpoint,
             Reopen,
-            Repack(10),
+            Slices,
             Checkpoint,
             Reopen,
         ],
     ),
-    (
-        "repack twice",
-        &[
-            Batch(30, Mixed),
-            Compact(50),
-            Slices,
-            Repack(1),
-            Checkpoint,
-            Compact(80),
-            Slices,
-            Repack(1),
-            Checkpoint,
-        ],
-    ),
-    (
-        "repack and lose it",
-        &[Batch(30, Mixed), Compact(70), Slices, Checkpoint, Repack(1), Reopen, Repack(1), Checkpoint],
-    ),
+    ("sweep two parts", &[Batch(30, Mixed), Compact(50), Sweep, Checkpoint, Compact(80), Sweep, Checkpoint]),
+    ("sweep and lose it", &[Batch(30, Mixed), Compact(70), Checkpoint, Slices, Reopen, Slices, Checkpoint]),
     (
         "defragment what is full",
         &[Batch(20, Mixed), Checkpoint, Defragment(9), Batch(3, Small), Checkpoint, Reopen],
@@ -590,12 +562,11 @@ pub(crate) const SCRIPTS: &[Script] = &[
     ),
 ];
 
-/// Scripts of a store with a sorted base.
+/// Scripts whose steps of the sweep write to lent pages.
 pub(crate) const BASE_SCRIPTS: &[Script] = &[
     (
         "sweep twice",
         &[
-            AddBase,
             Batch(12, Large),
             Compact(100),
             Sweep,
@@ -608,12 +579,11 @@ pub(crate) const BASE_SCRIPTS: &[Script] = &[
     ),
     (
         "sweep on the writer's thread",
-        &[AddBase, Batch(12, Large), Lend(256), Compact(100), Slices, Checkpoint, Reopen],
+        &[Batch(12, Large), Lend(256), Compact(100), Slices, Checkpoint, Reopen],
     ),
     (
         "a checkpoint between a step and its end",
         &[
-            AddBase,
             Batch(12, Large),
             Compact(100),
             Lend(256),
@@ -628,7 +598,6 @@ pub(crate) const BASE_SCRIPTS: &[Script] = &[
     (
         "lose a step",
         &[
-            AddBase,
             Batch(12, Large),
             Compact(100),
             Lend(256),
@@ -642,26 +611,15 @@ pub(crate) const BASE_SCRIPTS: &[Script] = &[
     ),
     (
         "sweep during checkpoints",
-        &[AddBase, Batch(16, Large), Compact(100), Lend(512), CheckpointUnderLoad(3), CheckpointUnderLoad(3)],
+        &[Batch(16, Large), Compact(100), Lend(512), CheckpointUnderLoad(3), CheckpointUnderLoad(3)],
     ),
     (
-        "a late base",
-        &[
-            Batch(12, Large),
-            Extents(0),
-            Compact(60),
-            Slice(9),
-            Checkpoint,
-            AddBase,
-            Sweep,
-            Checkpoint,
-            Reopen,
-        ],
+        "sweep compressed values",
+        &[Batch(12, Large), Extents(0), Compact(60), Slice(9), Checkpoint, Sweep, Checkpoint, Reopen],
     ),
     (
         "fold under a held view, and defragment",
         &[
-            AddBase,
             Batch(12, Large),
             Compact(100),
             Sweep,

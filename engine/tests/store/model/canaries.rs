@@ -6,7 +6,7 @@ use base::mutants::EngineFault;
 use engine::BaseShape;
 use harness::test_size::sized;
 
-use super::run::{Base, Run, Shape};
+use super::run::{Run, Shape};
 use crate::campaign::plant;
 
 const SHAPE: Shape = Shape {
@@ -18,28 +18,17 @@ const SHAPE: Shape = Shape {
     restart: 0.002,
     check_pinned_views: 0.04,
     large: 0.0,
-    repack: 0.02,
-    base: None,
+    earlier_entries: 0,
+    base: BaseShape::TINY,
+    blind: 0.0,
+    leased: 1.0,
 };
-const WITH_BASE: Shape =
-    Shape { base: Some(Base { after_entries: 0, shape: BaseShape::TINY, blind: 0.5, leased: 0.1 }), ..SHAPE };
+const BLIND: Shape = Shape { blind: 0.5, leased: 0.1, ..SHAPE };
 /// A history that is long enough for skip pointers of the second level.
-const DEEP: Shape = Shape {
-    keys: 3,
-    long: 0.3,
-    hot: 0.9,
-    compact: 0.0,
-    checkpoint: 0.0,
-    restart: 0.0,
-    check_pinned_views: 0.04,
-    large: 0.0,
-    repack: 0.0,
-    base: None,
-};
+const DEEP: Shape = Shape { keys: 3, hot: 0.9, compact: 0.0, checkpoint: 0.0, restart: 0.0, ..SHAPE };
 
 /// The seeds that find the faults which seed 1 misses.
-const KNOWN_SEEDS: [(EngineFault, u64); 4] = [
-    (EngineFault::SkipsKeptTombstones, 2),
+const KNOWN_SEEDS: [(EngineFault, u64); 3] = [
     (EngineFault::CountDrifts, 10),
     (EngineFault::TailNotInCheckpoint, 10),
     (EngineFault::ContinuedAsAppended, 10),
@@ -57,7 +46,7 @@ pub(crate) fn model() -> Result<(), String> {
     seeds().try_for_each(|seed| {
         println!("seed {seed}");
         Run::new(seed, SHAPE).steps(300)?;
-        Run::new(seed, WITH_BASE).steps(300)?;
+        Run::new(seed, BLIND).steps(300)?;
         if seed < 4 { Run::new(seed, DEEP).steps(400) } else { Ok(()) }
     })
 }
@@ -100,11 +89,6 @@ fn a_compaction_that_drops_a_tombstone_at_its_revision_is_found() {
 }
 
 #[test]
-fn a_compaction_that_skips_kept_tombstones_is_found() {
-    assert!(verdict(EngineFault::SkipsKeptTombstones, SHAPE, 300).unwrap_err().contains("records"));
-}
-
-#[test]
 fn a_walk_that_goes_too_far_is_found() {
     assert!(verdict(EngineFault::WalkTooFar, DEEP, 400).is_err());
 }
@@ -121,14 +105,8 @@ fn a_checkpoint_without_the_open_extent_is_found() {
 }
 
 #[test]
-fn a_lost_bitmap_is_found() {
-    let found = verdict(EngineFault::BitmapLost, SHAPE, 300).unwrap_err();
-    assert!(found.contains("records") || found.contains("audit"), "{found}");
-}
-
-#[test]
-fn repacking_that_loses_a_record_is_found() {
-    assert!(verdict(EngineFault::RepackLosesRecord, SHAPE, 300).is_err());
+fn pruning_that_loses_a_record_is_found() {
+    assert!(verdict(EngineFault::PruningLosesRecord, SHAPE, 300).is_err());
 }
 
 #[test]

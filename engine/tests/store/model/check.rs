@@ -139,7 +139,7 @@ fn hash_in_two_parts(view: &View, at: i64) -> Result<HashProgress, engine::Error
 }
 
 /// Checks hashes, history and leases of a published view.
-pub(crate) fn check_view(view: &View, model: &Model, pending: bool, rng: &mut ChaCha8Rng) -> Check {
+pub(crate) fn check_view(view: &View, model: &Model, rng: &mut ChaCha8Rng) -> Check {
     let revision = view.revision();
     let compact = view.compact_revision();
     let at = rng.random_range(compact.max(1)..=revision);
@@ -153,28 +153,23 @@ pub(crate) fn check_view(view: &View, model: &Model, pending: bool, rng: &mut Ch
         agree!(parts, HashProgress::Done(hash), "hash in two parts at {at} after a compaction at {compact}");
     }
 
-    check_changes(view, model, pending)?;
+    check_changes(view, model)?;
     check_export(view, model)?;
     check_leases(view, model)
 }
 
-fn check_changes(view: &View, model: &Model, pending: bool) -> Check {
+fn check_changes(view: &View, model: &Model) -> Check {
     let (revision, compact) = (view.revision(), view.compact_revision());
-    let (from, records) = if view.contents().has_base() {
-        let until_revision = model.records.iter().filter(|record| record.main <= revision);
-        (view.contents().oldest_change(), until_revision.collect())
-    } else {
-        // During a compaction, obsolete records that are not yet scanned still exist.
-        (if pending { compact + 1 } else { 0 }, model.kept(compact, revision))
-    };
+    let from = view.contents().oldest_change();
     let mut stored = Vec::new();
     for change in view.changes(from) {
         let change = change.map_err(|error| error.to_string())?;
         stored.push((change.revision.main, change.revision.sub, change.kind, Cow::Borrowed(change.record)));
     }
-    let expected: Vec<_> = records
+    let expected: Vec<_> = model
+        .records
         .iter()
-        .filter(|record| record.main >= from)
+        .filter(|record| (from..=revision).contains(&record.main))
         .map(|record| (record.main, record.sub, record.kind, record.event()))
         .collect();
     agree!(stored, expected, "records from {from} on, compacted at {compact}");
@@ -182,17 +177,12 @@ fn check_changes(view: &View, model: &Model, pending: bool) -> Check {
 }
 
 fn check_export(view: &View, model: &Model) -> Check {
-    let mut kept = model.kept(view.compact_revision(), view.revision()).into_iter().peekable();
+    let mut kept = model.kept(view.compact_revision(), view.revision()).into_iter();
     let mut records = view.export_records().map_err(|error| error.to_string())?;
     while let Some(record) = records.try_next().map_err(|error| error.to_string())? {
         let Revision { main, sub } = record.revision;
-        let Some(expected) = kept.next_if(|kept| (kept.main, kept.sub) == (main, sub)) else {
-            agree!(
-                view.exports_obsolete_records(),
-                true,
-                "the export has {main}.{sub}, so it has obsolete records"
-            );
-            continue;
+        let Some(expected) = kept.next().filter(|kept| (kept.main, kept.sub) == (main, sub)) else {
+            return Err(format!("the export has the record {main}.{sub}, which is not the next kept one"));
         };
         let is_tombstone = expected.kind == ChangeKind::Delete;
         agree!(

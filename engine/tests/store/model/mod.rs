@@ -9,15 +9,16 @@ mod run;
 
 use engine::BaseShape;
 use harness::test_size;
-use run::{Base, Run, Shape};
+use run::{Run, Shape};
 
 use crate::campaign::{by_size, on_all_cores, scaled};
 
 const SEEDS: u64 = 20;
 const OPERATIONS: u64 = 100_000;
 
+/// With the usual partitions, and with compactions that are so rare that keys have long histories.
 #[test]
-fn random_histories_without_a_base_agree_with_the_model() {
+fn long_histories_agree_with_the_model() {
     let seeds = test_size::seeds(1..1 + scaled(SEEDS / 3).max(2));
     let length = by_size(OPERATIONS / 40, OPERATIONS / 5, OPERATIONS);
     let done = on_all_cores(seeds.clone(), |seed| {
@@ -31,8 +32,10 @@ fn random_histories_without_a_base_agree_with_the_model() {
             check_pinned_views: 0.004,
             // A short run needs a greater share of large values to compress any.
             large: [0.0, 0.0003, 0.001][seed as usize % 3] * by_size(10.0, 1.0, 1.0),
-            repack: [0.02, 0.0][seed as usize % 2],
-            base: None,
+            earlier_entries: [0, 200][seed as usize % 2],
+            base: BaseShape::default(),
+            blind: 0.0,
+            leased: 1.0,
         };
         let mut run = Run::new(seed, shape);
         run.operations(length).map_err(|error| format!("{shape:?}: {error}"))?;
@@ -48,7 +51,7 @@ fn random_histories_without_a_base_agree_with_the_model() {
     assert!(done.len() == seeds.count() && done.iter().all(|operations| *operations >= length));
 }
 
-/// Tiny partitions give each history deltas, folds, splits and windows. Some stores get their base late, as old ones do.
+/// Tiny partitions give each history deltas, folds, splits and windows. Some stores begin in an earlier release.
 #[test]
 fn random_histories_agree_with_the_model() {
     let seeds = test_size::seeds(1..1 + scaled(SEEDS).max(6));
@@ -66,13 +69,10 @@ fn random_histories_agree_with_the_model() {
             restart: 0.002,
             check_pinned_views: 0.01,
             large: [0.0, 0.02][index % 2],
-            repack: 0.002,
-            base: Some(Base {
-                after_entries: [0, 0, 300][index / 2 % 3],
-                shape: [BaseShape::TINY, wide][index / 3 % 2],
-                blind: [0.9, 0.0, 0.5, 1.0][index % 4],
-                leased: [0.0, 1.0, 0.02][index / 2 % 3],
-            }),
+            earlier_entries: [0, 0, 300][index / 2 % 3],
+            base: [BaseShape::TINY, wide][index / 3 % 2],
+            blind: [0.9, 0.0, 0.5, 1.0][index % 4],
+            leased: [0.0, 1.0, 0.02][index / 2 % 3],
         };
         Run::new(seed, shape).operations(length).map_err(|error| format!("{shape:?}: {error}"))
     })

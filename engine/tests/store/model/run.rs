@@ -29,17 +29,9 @@ pub(crate) struct Shape {
     pub(crate) check_pinned_views: f64,
     /// Chance that a value is an extent of its own, or fills much of one.
     pub(crate) large: f64,
-    /// Chance of a repacking slice.
-    pub(crate) repack: f64,
-    /// `None` for a store that gets no sorted base.
-    pub(crate) base: Option<Base>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Base {
-    /// The store gets its base after this many entries.
-    pub(crate) after_entries: usize,
-    pub(crate) shape: BaseShape,
+    /// The first entries are those of a release that had no base, whose last compaction may be unfinished.
+    pub(crate) earlier_entries: usize,
+    pub(crate) base: BaseShape,
     /// The probability that the puts of a write may be blind.
     pub(crate) blind: f64,
     /// The probability that a put may have a lease.
@@ -60,12 +52,6 @@ enum Entry {
     Compact(i64),
 }
 
-/// A view, and whether a compaction was pending when it was taken.
-struct Pinned {
-    view: View,
-    pending: bool,
-}
-
 pub(crate) struct Run {
     /// An in-memory file, because this test does not depend on a device.
     file: std::fs::File,
@@ -74,13 +60,14 @@ pub(crate) struct Run {
     log: Vec<Entry>,
     /// The revision and the compact revision, by the number of entries applied.
     states: Vec<(i64, i64)>,
-    pinned: Vec<Pinned>,
+    pinned: Vec<View>,
     writing: Option<JoinHandle<Result<BackgroundWriteDone, Error>>>,
     /// The steps of the sweep that have begun, and those that have run.
     steps: Vec<SweepStep>,
     swept: Vec<Swept>,
     keys: Vec<Vec<u8>>,
     shape: Shape,
+    is_earlier_release: bool,
     rng: ChaCha8Rng,
     /// Hints for all keys from earlier states, also from before a restart.
     old_hints: Vec<WriteHints>,
@@ -105,7 +92,7 @@ impl Run {
             })
             .collect();
         Run {
-            store: open(&file).unwrap(),
+            store: open(&file, shape).unwrap(),
             file,
             model: Model::new(),
             log: Vec::new(),
@@ -116,6 +103,7 @@ impl Run {
             swept: Vec::new(),
             keys,
             shape,
+            is_earlier_release: shape.earlier_entries > 0,
             rng,
             old_hints: Vec::new(),
             operations: 0,
@@ -152,9 +140,7 @@ impl Run {
     }
 
     /// Steps begin, run and end in any order, between the other operations.
-    fn advance_sweep(&mut self, base: Base) -> Check {
-        self.store.add_base().map_err(text)?;
-        self.store.set_base_shape(base.shape);
+    fn advance_sweep(&mut self) -> Check {
         match self.rng.random_range(0..8) {
             0 | 1 => {
                 self.store.publish();
@@ -185,7 +171,7 @@ impl Run {
     }
 
     fn step(&mut self) -> Check {
-        let Shape { compact, checkpoint, restart, repack, check_pinned_views, .. } = self.shape;
+        let Shape { compact, checkpoint, restart, check_pinned_views, .. } = self.shape;
         if self.rng.random_bool(restart) {
             self.restart()?;
         }
@@ -200,12 +186,15 @@ impl Run {
         if self.rng.random_bool(0.3) {
             self.read_ahead()?;
         }
-        if let Some(base) = self.shape.base.filter(|base| self.log.len() >= base.after_entries) {
-            self.advance_sweep(base)?;
+        if self.is_earlier_release && self.log.len() >= self.shape.earlier_entries {
+            self.upgrade()?;
         }
-        if self.store.compaction_pending() && self.rng.random_bool(0.3) {
-            let records = self.rng.random_range(1..=40);
-            self.store.compact_slice(records).map_err(text)?;
+        if !self.is_earlier_release {
+            self.advance_sweep()?;
+        }
+        if !self.is_earlier_release && self.store.compaction_pending() && self.rng.random_bool(0.3) {
+            let extents = self.rng.random_range(1..=40);
+            self.store.compact_slice(extents).map_err(text)?;
             self.operations += 1;
         }
         if self.rng.random_bool(0.005) {
@@ -217,12 +206,6 @@ impl Run {
         if self.rng.random_bool(checkpoint) {
             let pages = self.rng.random_range(1..60);
             self.store.defragment_slice(pages).map_err(text)?;
-            self.operations += 1;
-        }
-        if self.rng.random_bool(repack) {
-            let percent = self.rng.random_range(0..70);
-            let bytes = self.rng.random_range(1..200_000);
-            self.store.repack_slice(percent, bytes).map_err(text)?;
             self.operations += 1;
         }
         self.write()?;
@@ -238,7 +221,7 @@ impl Run {
     /// Drops the model's records that neither a pinned view nor a restart from the last checkpoint needs.
     fn forget(&mut self) {
         let durable = self.states[self.store.durable_applied().index as usize].1;
-        let oldest = self.pinned.iter().map(|pinned| pinned.view.compact_revision()).fold(durable, i64::min);
+        let oldest = self.pinned.iter().map(View::compact_revision).fold(durable, i64::min);
         self.model.forget(oldest);
     }
 
@@ -262,7 +245,7 @@ impl Run {
                     self.rng.fill(&mut value[..]);
                     make_compressible(&mut value);
                     let mut lease = [0, 0, 1, 2, 3, -7][self.rng.random_range(0..6)];
-                    if self.shape.base.is_some_and(|base| !self.rng.random_bool(base.leased)) {
+                    if !self.rng.random_bool(self.shape.leased) {
                         lease = 0;
                     }
                     Op::Put { key, value, lease }
@@ -329,7 +312,7 @@ impl Run {
         let main = self.model.revision + 1;
         let before = self.model.records.len();
         // A replay may choose differently.
-        let is_blind = self.shape.base.is_some_and(|base| self.rng.random_bool(base.blind));
+        let is_blind = self.rng.random_bool(self.shape.blind);
         self.store.set_blind_puts(is_blind);
         let mut write = self.store.begin();
         for op in ops {
@@ -382,19 +365,18 @@ impl Run {
         agree!(view.compact_revision(), self.model.compact, "published compact revision");
         agree!(view.applied().index, self.log.len() as u64, "published applied index");
         self.compressed_views += u64::from(self.store.saved_bytes() > 0);
-        let pinned = Pinned { view, pending: self.store.compaction_pending() };
         if self.pinned.len() < 5 {
-            self.pinned.push(pinned);
+            self.pinned.push(view);
         } else {
             let index = self.rng.random_range(0..self.pinned.len());
-            self.pinned[index] = pinned;
+            self.pinned[index] = view;
         }
         Ok(())
     }
 
     /// Checks the pinned views at random revisions. A view from before a compaction still shows the dropped records.
     fn check_pinned_views(&mut self) -> Check {
-        for Pinned { view, pending } in &self.pinned {
+        for view in &self.pinned {
             self.operations += 7;
             agree!(view.audit().map_err(text)?, [""; 0], "audit");
             let contents: Contents<'_> = view.contents();
@@ -403,7 +385,7 @@ impl Run {
                 check::check_reads(&contents, &self.model, at, &self.keys, &mut self.rng)?;
             }
             check::check_reads(&contents, &self.model, 0, &self.keys, &mut self.rng)?;
-            check::check_view(view, &self.model, *pending, &mut self.rng)?;
+            check::check_view(view, &self.model, &mut self.rng)?;
         }
         Ok(())
     }
@@ -430,6 +412,18 @@ impl Run {
         Ok(())
     }
 
+    /// Ends the earlier release, and restarts on its file.
+    fn upgrade(&mut self) -> Check {
+        self.is_earlier_release = false;
+        if self.writing.is_some() {
+            self.advance_checkpoint()?;
+        }
+        let unused = open(&harness::fake_disk::memory_file(), self.shape).map_err(text)?;
+        let scanned = self.rng.random_range(0..=2 * self.model.compact.max(0));
+        std::mem::replace(&mut self.store, unused).close_as_earlier_release(scanned).map_err(text)?;
+        self.restart()
+    }
+
     /// Restarts the store, with or without the running checkpoint, and replays the log.
     fn restart(&mut self) -> Check {
         if let Some(running) = self.writing.take() {
@@ -441,7 +435,7 @@ impl Run {
         self.operations += 1;
         agree!(engine::check(&shared(&self.file)).map_err(text)?.findings, [], "check of the file");
         let revision = self.model.revision;
-        self.store = open(&self.file).map_err(text)?;
+        self.store = open(&self.file, self.shape).map_err(text)?;
         if self.rng.random_bool(0.5) {
             self.store.require_read_ahead();
         }
@@ -471,9 +465,10 @@ fn shared(file: &std::fs::File) -> OsFile {
     OsFile::new(file.try_clone().expect("a descriptor is free"))
 }
 
-fn open(file: &std::fs::File) -> Result<Store, Error> {
+fn open(file: &std::fs::File, shape: Shape) -> Result<Store, Error> {
     let mut store = Store::open(Arc::new(shared(file)), Options::default())?;
     store.set_compression(Some(crate::fault_tests::compression()));
+    store.set_base_shape(shape.base);
     Ok(store)
 }
 

@@ -9,7 +9,6 @@ use api::etcdserverpb::{CompactionResponse, ResponseHeader};
 use bytes::BytesMut;
 use net::front::grpc::{self, Frame};
 use replication::{Maintain, Maintenance};
-use state::data_dir::DataDirError;
 use state::maintenance::{Compacted, Maintainer, Options, Report};
 
 use super::{ARENA_CHUNK_BYTES, Applier};
@@ -57,29 +56,8 @@ fn record(report: &Report, metrics: &Metrics) {
 }
 
 impl Applier {
-    /// Gives the store a sorted base, after which older releases reject the directory. If the disk is too full for
-    /// that, the member continues without one, and the next poll of the versions tries again.
-    pub(crate) fn add_base(&mut self) -> Result<(), engine::Error> {
-        if self.store().has_base() || !self.store().has_room_for_base() {
-            return Ok(());
-        }
-        if let Err(error) = self.raise_format_for_base() {
-            tracing::warn!(%error, "cannot raise the format of the data directory; retrying");
-            return Ok(());
-        }
-        tracing::info!("every member has this release, so the database gets a sorted base");
-        self.machine.add_base()
-    }
-
-    pub(super) fn raise_format_for_base(&self) -> Result<(), DataDirError> {
-        self.data_dir.as_ref().map_or(Ok(()), |data_dir| data_dir.raise_format_for_base())
-    }
-
     /// Passes on what other threads want of the next step.
-    fn prepare_step(&mut self) -> Result<(), engine::Error> {
-        if !self.store().has_base() && self.handles.wants_base.swap(false, Relaxed) {
-            self.add_base()?;
-        }
+    fn prepare_step(&mut self) {
         self.finisher.held_compactions.release(&*self.handles.clock);
         self.defragment_calls.poll(self.machine.maintainer_mut());
         let store = self.machine.store();
@@ -92,7 +70,6 @@ impl Applier {
         if self.handles.quota.wants_space() {
             self.machine.free_space();
         }
-        Ok(())
     }
 }
 
@@ -105,9 +82,7 @@ impl Maintain for Applier {
             // The arena may still hold the allocation of a large response.
             self.response_arena = BytesMut::with_capacity(ARENA_CHUNK_BYTES);
         }
-        if self.prepare_step().inspect_err(|error| self.fail(error)).is_err() {
-            return Maintenance::default();
-        }
+        self.prepare_step();
         let Handles { quota, witness, metrics, .. } = &self.handles;
         let report = self.machine.run_maintenance(|store| {
             quota.wants_checkpoint(store.checkpoint_backlog()) || witness.wants_checkpoint()

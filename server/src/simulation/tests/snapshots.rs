@@ -29,7 +29,6 @@ fn a_follower_serves_the_old_state_until_the_snapshot_is_installed() -> Result {
         assert_eq!(cluster.get_local(lagging, "key"), Ok(Some(expected.to_owned())));
         is_installed
     });
-    assert!(cluster.world.process(lagging).member.reader().view().contents().has_base());
     cluster.run_until_idle();
     cluster.move_leader(lagging);
     cluster.put(lagging, "key", "as the leader").map(drop)

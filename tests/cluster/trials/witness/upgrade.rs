@@ -36,9 +36,6 @@ pub(crate) async fn run(Options { old, new }: &Options) -> anyhow::Result<()> {
     cluster.put("key", "removed").await?;
     cluster.converged().await?;
     for n in [0, 1] {
-        cluster[n].logs("the database gets a sorted base").await?;
-    }
-    for n in [0, 1] {
         cluster[n].terminate().await?;
         expect_rejection(&mut cluster, n, old).await?;
     }

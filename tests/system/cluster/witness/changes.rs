@@ -11,9 +11,6 @@ use super::{KEY, expect_refusal, status, wait_for_copies};
 /// Returns the hub, two members without a witness, and the URL for one.
 async fn start(plan: Plan) -> Result<(Cluster, Cluster, String)> {
     let (hub, pair) = (Plan::of(1).start().await?, plan.start().await?);
-    for member in pair.iter() {
-        member.logs("the database gets a sorted base").await?;
-    }
     let url = format!("{}{KEY}", hub[0].client_url());
     Ok((hub, pair, url))
 }

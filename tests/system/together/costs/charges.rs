@@ -78,7 +78,7 @@ impl<'m> Charges<'m> {
         let changed = self.versions.iter().filter(|kv| (freed..=end).contains(&kv.mod_revision));
         let keys: BTreeSet<_> = changed.map(|kv| &kv.key).collect();
         let charge = self.list.last_mut().expect("the row was just added");
-        charge.terms.push(("segments", Pages::of_segments(keys.len(), file_bytes)));
+        charge.terms.push(("partitions", Pages::of_partitions(keys.len(), file_bytes)));
     }
 
     /// The entries that the base may have for some consecutive keys.

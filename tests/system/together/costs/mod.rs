@@ -128,7 +128,7 @@ impl Costs {
         self.change_objects()?;
         self.catch_up(self.run.model.revision - 5)?;
         self.compact()?;
-        // These read few segments, however large the store is.
+        // These read few partitions, however large the store is.
         for number in [0, OBJECT_COUNT / 2] {
             self.send(&Request::Put(put(data::key(OBJECTS, number), "")))?;
             self.compact()?;

@@ -19,7 +19,7 @@ const FIXED_INDEX_PAGES: usize = 12;
 const LEAVES_PER_KEY: usize = 3;
 /// The bytes of a head or a record, besides its key and value.
 const OVERHEAD_BYTES: usize = 48;
-/// The indexes of a segment's runs, and their entries at both ends of a range.
+/// The indexes of a partition's runs, and their entries at both ends of a range.
 const FIXED_BASE_PAGES: usize = 48;
 
 /// What a term allows in each column.
@@ -52,8 +52,8 @@ impl Pages {
         Pages { base: FIXED_BASE_PAGES + bytes * 9 / 8 / PAGE_BYTES, ..Pages::default() }
     }
 
-    /// For the segments of so many keys in a file of this size.
-    pub(super) fn of_segments(keys: usize, file_bytes: usize) -> Pages {
+    /// For the partitions of so many keys in a file of this size.
+    pub(super) fn of_partitions(keys: usize, file_bytes: usize) -> Pages {
         let pages = keys * (file_bytes / 20).clamp(192 << 10, 12 << 20) / PAGE_BYTES;
         Pages::of_values(pages)
     }

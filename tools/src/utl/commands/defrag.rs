@@ -80,6 +80,7 @@ fn defragment(data_dir: &Path, wal_dir: Option<&Path>, timeout: LockTimeout) -> 
         return Err(error.to_string());
     }
     let dir = ExclusiveDataDir::open(data_dir, timeout)?;
+    dir.raise_format()?;
     remove_received_snapshots(data_dir)?;
     let is_erased = match open(&dir.database)?.erase_offline(started) {
         Err(engine::Error::NoSpace { .. }) => false,

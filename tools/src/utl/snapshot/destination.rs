@@ -102,7 +102,7 @@ impl Destination {
         let mut new = NewMember::begin(&self.data_dir, self.wal_dir.as_deref())?;
         new.store().set_cores(CoreCount::from_environment());
         if let Some(settings) = self.compression.of_database() {
-            new.compress(settings)?;
+            new.compress(settings);
         }
         Ok(new)
     }

@@ -187,7 +187,7 @@ fn snapshot_of(view: View, scratch: &Path) -> Result<File, snapshot::Error> {
         Some(reading) => {
             let deadlines =
                 snapshot::save_deadlines(view.contents(), reading.clone(), |lease| lease.deadline(&reading))?;
-            SnapshotWriter::without_compacted(view, deadlines)?
+            SnapshotWriter::with_deadlines(view, deadlines)?
         }
         None => SnapshotWriter::for_client(view, || true)?,
     };

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::files::contents::{NEW_MARKER, exists};
 use crate::files::durable::rename_synced_on;
-use crate::files::{Disk, FORMAT, FORMAT_AT, OsDisk, WITNESS_FORMATS, is_witness_format};
+use crate::files::{Disk, FORMAT, FORMAT_AT, OsDisk, WITNESS_FORMAT, is_witness_format};
 
 /// A file could not be locked.
 #[derive(Debug)]
@@ -136,20 +136,19 @@ pub fn create_marker(disk: &dyn Disk, data_dir: &Path, format: u32) -> Result<Fi
     created.map(|()| file)
 }
 
-/// Only one byte changes, so a crash leaves the old or the new number. A file that is not a valid marker is unchanged.
-pub fn raise_marker(disk: &dyn Disk, marker: &File, format: u32) -> io::Result<()> {
-    change_marker(disk, marker, |old| old.max(with_witness(format, is_witness_format(old))))
+/// Raises the format to that of this release. Only one byte changes, so a crash leaves the old or the new number. A file
+/// that is not a valid marker is unchanged.
+pub fn raise_marker(disk: &dyn Disk, marker: &File) -> io::Result<()> {
+    change_marker(disk, marker, |old| old.max(format_for(is_witness_format(old))))
 }
 
 /// Raises the format for a witness, or lowers it again. Crashes are harmless, as in [`raise_marker`].
 pub fn set_witness_format(disk: &dyn Disk, marker: &File, has_witness: bool) -> io::Result<()> {
-    change_marker(disk, marker, |old| with_witness(old.max(FORMAT), has_witness))
+    change_marker(disk, marker, |_| format_for(has_witness))
 }
 
-/// The variant of `format` with or without a witness.
-fn with_witness(format: u32, has_witness: bool) -> u32 {
-    let pair = WITNESS_FORMATS.into_iter().find(|&(without, with)| format == without || format == with);
-    pair.map_or(format, |(without, with)| if has_witness { with } else { without })
+fn format_for(has_witness: bool) -> u32 {
+    if has_witness { WITNESS_FORMAT } else { FORMAT }
 }
 
 fn change_marker(disk: &dyn Disk, mut marker: &File, change: impl Fn(u32) -> u32) -> io::Result<()> {

@@ -47,16 +47,12 @@ fn without_descriptor(path: &Path) -> Option<PathBuf> {
 
 /// The marker's name. A member holds a lock on this file while it runs.
 pub const MARKER: &str = "GRAVEN";
-/// The format of a new directory, and of one that has never held compressed data.
-pub const FORMAT: u32 = 2;
-/// The format of a directory that may hold compressed data.
-pub const COMPRESSED_FORMAT: u32 = 3;
-/// The format of a directory that the library has opened for writing.
-pub const LIBRARY_FORMAT: u32 = 6;
+/// The format of each directory that this release writes to, unless its member has a witness.
+pub const FORMAT: u32 = 6;
 /// The newest format that this release reads.
 pub const MAX_FORMAT: u32 = 7;
-/// Each format, and the one that takes its place while the member has a witness.
-const WITNESS_FORMATS: [(u32, u32); 3] = [(FORMAT, 4), (COMPRESSED_FORMAT, 5), (LIBRARY_FORMAT, MAX_FORMAT)];
+/// The format while the member has a witness.
+const WITNESS_FORMAT: u32 = 7;
 /// The lock file in a separate or linked log directory, which the marker's lock does not cover.
 pub const WAL_LOCK: &str = "LOCK";
 
@@ -144,7 +140,7 @@ pub fn is_of_another_restore(applied_index: u64, revision: i64, restored: Option
 
 /// Whether a member with this format has a witness.
 pub fn is_witness_format(format: u32) -> bool {
-    WITNESS_FORMATS.iter().any(|(_, with_witness)| *with_witness == format)
+    matches!(format, 4 | 5 | WITNESS_FORMAT)
 }
 
 /// The contents of a new directory's marker.

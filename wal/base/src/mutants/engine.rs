@@ -7,18 +7,14 @@
 pub enum EngineFault {
     /// Compaction drops a tombstone exactly at the compact revision.
     DropsNewestTombstone,
-    /// Compaction skips the tombstones that the previous compaction kept.
-    SkipsKeptTombstones,
     /// A read at an old revision skips a record of exactly that revision.
     WalkTooFar,
     /// A deleted key stays attached to its lease.
     LeaseNotDetached,
     /// The open extent is not closed before a checkpoint.
     TailNotInCheckpoint,
-    /// The dropped records of an extent are not recorded.
-    BitmapLost,
-    /// Repacking loses a record that is still needed.
-    RepackLosesRecord,
+    /// An extent that the sweep has passed in part loses a record that is still needed.
+    PruningLosesRecord,
     /// A dictionary is deleted with the first record that names it, not with the last.
     DictionaryFreedEarly,
     /// What a dictionary has learned is not stored with the records that need it.

@@ -69,8 +69,6 @@ pub enum ReplayFault {
 /// A part of the erasure that is left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErasureFault {
-    /// Only sparse extents are repacked.
-    KeepsDroppedRecords,
     /// The dictionaries are not replaced.
     KeepsDictionaries,
     /// The unused parts of live pages are not cleared.

@@ -23,10 +23,6 @@ impl Committer {
             return Ok(None);
         }
 
-        if self.adds_base {
-            self.with_store(engine::Store::add_base_if_room)?;
-        }
-
         // The step holds a checkpoint back until the log has all its entries.
         self.machine.maintainer_mut().log_durable(self.log.durable_index());
         let step = self.machine.step()?;

@@ -54,7 +54,7 @@ impl History {
         settings.tick = Duration::from_millis(1);
         // The windows of the tiny shape would need thousands of rotations. A full disk has small ones anyway.
         if random.random_ratio(1, 3) {
-            settings.base_shape = Some(BaseShape { window_bytes: 256 << 10, ..BaseShape::TINY });
+            settings.base_shape = BaseShape { window_bytes: 256 << 10, ..BaseShape::TINY };
         }
         settings.forces_blind_puts = random.random();
         println!("{:?}, blind: {}", settings.base_shape, settings.forces_blind_puts);
@@ -67,10 +67,16 @@ impl History {
         self.options.open(self.dir.path().join("store")).unwrap()
     }
 
-    /// Until the next opening, the store has no base.
-    fn create_as_earlier_release(&self) -> Store {
-        let options = self.options.clone().member_options(|settings| settings.base_shape = None);
-        options.open(self.dir.path().join("store")).unwrap()
+    /// It keeps all history, so that the sweep does not begin.
+    fn open_unswept(&self) -> Store {
+        self.options.clone().retention(Retention::All).open(self.dir.path().join("store")).unwrap()
+    }
+
+    /// Turns the closed store into one of a release that had no base, and opens it.
+    fn upgrade(&self) -> Store {
+        let database = engine::Store::open(self.file.clone(), engine::Options::default()).unwrap();
+        database.close_as_earlier_release(0).unwrap();
+        self.open()
     }
 
     fn reopen(&self, store: Store) -> Store {
@@ -200,7 +206,16 @@ fn no_history_with_a_full_disk_ends_blocked() {
     for seed in seeds(sized(0..12, 0..2000)) {
         println!("seed {seed}");
         let mut history = History::new(seed, KEY_LENGTHS[seed as usize % KEY_LENGTHS.len()]);
-        let mut store = if seed % 5 == 4 { history.create_as_earlier_release() } else { history.open() };
+        let mut store = if seed % 5 == 4 {
+            let store = history.open_unswept();
+            for key_bytes in history.key_lengths.clone() {
+                history.put(&store, (100_000 / key_bytes).clamp(1, 200), key_bytes, 100, key_bytes > 1000);
+            }
+            store.close().unwrap();
+            history.upgrade()
+        } else {
+            history.open()
+        };
         for _ in 0..history.random.random_range(1..30) {
             store = history.step(store);
         }
@@ -273,10 +288,10 @@ fn tiny_stores_and_long_keys_recover_also_after_closing() {
 }
 
 #[test]
-fn a_store_without_a_base_opens_on_a_full_disk_and_converts_when_deletions_have_made_room() {
+fn a_store_of_an_earlier_release_opens_on_a_full_disk_and_converts_when_deletions_have_made_room() {
     for (is_killed, lacks_reserve) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut history = History::new(1, &[]);
-        let store = history.create_as_earlier_release();
+        let store = history.open_unswept();
         (0..25).for_each(|_| history.put(&store, 200, 1000, 16, false));
         history.fill_disk(0);
         (0..30).for_each(|_| history.put(&store, 50, 1000, 16, false));
@@ -290,9 +305,8 @@ fn a_store_without_a_base_opens_on_a_full_disk_and_converts_when_deletions_have_
         }
         drop(store);
 
-        let store = history.open();
+        let store = history.upgrade();
         assert!(entries(&store) == expected);
-        assert!(!lacks_reserve || !inspect(&store, engine::Store::has_base));
         let kept = expected.split_off(expected.len() / 2);
         while let Err(error) = store.clear_range(..&kept[0].key[..]) {
             assert!(matches!(error, Error::Rejected { .. }), "{error}");
@@ -301,7 +315,7 @@ fn a_store_without_a_base_opens_on_a_full_disk_and_converts_when_deletions_have_
         store.compact(store.revision().unwrap()).unwrap();
         wait_until("the store is converted", || {
             (history.advance)(1);
-            inspect(&store, |store| store.has_base() && !store.compaction_pending())
+            inspect(&store, |store| !store.compaction_pending())
         });
         wait_until("a put succeeds", || {
             (history.advance)(1);
@@ -310,7 +324,7 @@ fn a_store_without_a_base_opens_on_a_full_disk_and_converts_when_deletions_have_
         store.delete("later").unwrap();
 
         let store = history.reopen(store);
-        assert!(entries(&store) == kept && inspect(&store, engine::Store::has_base));
+        assert!(entries(&store) == kept);
         assert!(inspect(&store, |store| store.contents().audit().unwrap().is_empty()));
     }
 }

@@ -167,7 +167,7 @@ impl Settings {
             .member_options(|member| {
                 member.forces_blind_puts = self.forces_blind_puts;
                 if self.has_tiny_segments {
-                    member.base_shape = Some(engine::BaseShape::TINY);
+                    member.base_shape = engine::BaseShape::TINY;
                 }
             });
         options = self.file_mode.into_iter().fold(options, Options::file_mode);

@@ -132,15 +132,18 @@ fn deltas_are_folded_for_readers_and_only_for_them() {
 }
 
 #[test]
-fn the_sweep_takes_over_at_every_point_of_a_compaction() {
+fn the_sweep_takes_over_at_every_point_of_the_compaction_of_an_earlier_release() {
     let mut hashes = Vec::new();
-    let mut stages = Vec::new();
-    for slices in [0, 18, 24] {
-        let mut fixture = compacting_without_base(TICK);
-        (0..slices).for_each(|_| _ = fixture.store.compact_slice(1024).unwrap());
-        stages.push((fixture.store.state.dropped_bytes > 0, fixture.store.compaction_is_repacking()));
-        fixture.store.add_base().unwrap();
-        fixture.store.publish();
+    // It has yet to reach the deletions, is among them, or has ended.
+    for (scanned, has_dropped) in [(0, false), (KEYS + KEYS / 2, true), (2 * KEYS, true)] {
+        let file = Arc::new(memory_file());
+        let open = || Store::open(file.clone(), Options::default()).unwrap();
+        let earlier = Fixture { store: open(), ..Fixture::empty(CheckpointPolicy::default(), TICK) };
+        earlier.filled().compacting().store.close_as_earlier_release(scanned as i64).unwrap();
+
+        let mut fixture = Fixture { store: open(), ..Fixture::empty(CheckpointPolicy::default(), TICK) };
+        assert_eq!(fixture.store.state.dropped_bytes > 0, has_dropped);
+        hashes.push(fixture.hash());
         fixture.until_idle();
         let state = fixture.store.state;
         assert!(
@@ -148,9 +151,8 @@ fn the_sweep_takes_over_at_every_point_of_a_compaction() {
         );
         hashes.push(fixture.hash());
     }
-    stages.dedup();
     hashes.dedup();
-    assert_eq!((&stages[..], hashes.len()), (&[(false, false), (true, false), (true, true)][..], 1));
+    assert_eq!(hashes.len(), 1);
 }
 
 /// The compacted history that the sweep has not moved, after heavy writes to a store of many partitions.

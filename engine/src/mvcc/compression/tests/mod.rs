@@ -96,8 +96,8 @@ impl Fixture {
         contents.get(key.as_bytes(), 0).unwrap().unwrap().stored_record().unwrap().plain().is_none()
     }
 
-    fn format(&self) -> u8 {
-        self.store.tree.meta()[0]
+    fn has_compressed(&self) -> bool {
+        self.store.contents().has_compressed_values()
     }
 }
 
@@ -121,7 +121,7 @@ fn maintenance_and_exports_yield_to_requests() {
         ("cache/read_ahead.rs", 1),
         ("checkpoint/page_writer.rs", 1),
         ("checkpoint/read_back.rs", 1),
-        ("compression/job.rs", 1),
+        ("compression/job.rs", 2),
         ("export/copied_records.rs", 1),
         ("export/etcd_records.rs", 1),
         ("pager/verify.rs", 1),
@@ -143,8 +143,13 @@ fn similar_values_shrink_and_count_as_before() {
         fixture
     });
     assert!(compressed.store.sizes().in_use_bytes * 5 < plain.store.sizes().in_use_bytes);
-    assert_eq!(compressed.store.data_bytes(), plain.store.data_bytes());
-    assert_eq!((compressed.format(), plain.format(), plain.store.saved_bytes()), (6, 3, 0));
+    assert_eq!(compressed.store.state.history_bytes, plain.store.state.history_bytes);
+    // The length in the header of a compressed entry takes a byte less.
+    assert!(plain.store.data_bytes() - compressed.store.data_bytes() <= KEYS);
+    assert_eq!(
+        (compressed.has_compressed(), plain.has_compressed(), plain.store.saved_bytes()),
+        (true, false, 0)
+    );
     let [one, other] = [&compressed, &plain].map(|fixture| {
         let view = fixture.store.reader().view();
         let mut records = view.export_records().unwrap();
@@ -175,7 +180,7 @@ fn random_values_are_left_as_they_are_after_a_probe_of_two_percent() {
     let done = job.run(&mut |_| ()).unwrap();
     assert!(done.groups.is_empty() && done.encoder.is_none(), "the probe ends the job");
     fixture.settle();
-    assert_eq!((fixture.format(), fixture.store.saved_bytes()), (3, 0));
+    assert_eq!((fixture.has_compressed(), fixture.store.saved_bytes()), (false, 0));
 }
 
 #[test]
@@ -278,7 +283,10 @@ fn a_dictionary_goes_with_its_last_record_but_an_old_view_keeps_it() {
     fixture.put_all("pod/", |_| b"small".to_vec());
     fixture.store.compact(fixture.store.revision()).unwrap();
     fixture.settle();
-    assert_eq!((fixture.dictionaries().len(), fixture.format(), fixture.store.saved_bytes()), (0, 3, 0));
+    assert_eq!(
+        (fixture.dictionaries().len(), fixture.has_compressed(), fixture.store.saved_bytes()),
+        (0, false, 0)
+    );
     fixture.put_all("other/", |number| similar(2, number));
     fixture.settle();
     assert_eq!(old.get_key_value(b"pod/107", 0).unwrap().unwrap().value, similar(1, 107));
@@ -298,31 +306,6 @@ fn the_dictionary_follows_values_that_drift() {
         assert!(round == 0 || percent >= 90, "round {round} saves {percent} %");
     }
     assert!(fixture.dictionaries().concat().len() <= 11 * VALUE_BYTES);
-}
-
-#[test]
-fn repacking_merges_no_more_than_a_batch_of_compressed_values() {
-    let mut fixture = Fixture::new(settings());
-    for round in 0..6 {
-        fixture.put_all(&format!("{round}/"), |_| vec![0; 20_000]);
-        fixture.settle();
-    }
-    let mut write = fixture.store.begin();
-    for (round, number) in (0..6).flat_map(|round| (0..KEYS * 3 / 5).map(move |number| (round, number))) {
-        write.delete(format!("{round}/{number:03}").as_bytes()).unwrap();
-    }
-    write.finish().unwrap();
-    fixture.store.compact(fixture.store.revision()).unwrap();
-    fixture.settle();
-    let contents = fixture.store.contents();
-    let mut records = contents.changes(0);
-    let mut bytes_by_extent = std::collections::BTreeMap::new();
-    while let Some(change) = records.try_next().unwrap() {
-        let first = contents.extent_of(change.revision).unwrap().unwrap().first;
-        *bytes_by_extent.entry(first).or_insert(0) += change.record.saved_bytes().unwrap();
-    }
-    let largest = bytes_by_extent.into_values().max().unwrap();
-    assert!((MAX_BATCH_BYTES / 2..=MAX_BATCH_BYTES).contains(&largest), "{largest}");
 }
 
 #[test]
@@ -351,8 +334,8 @@ fn an_existing_store_is_compressed_and_defragmentation_follows_the_settings() {
     assert!(!fixture.is_compressed("a/100") && fixture.is_compressed("h/199"));
     assert!(!fixture.dictionaries().concat().windows(64).any(|window| window == random(b'a'.into(), 64)));
     drop(fixture);
-    assert_eq!(reopen(None, false).format(), 6);
-    assert_eq!(reopen(None, true).format(), 3);
+    assert!(reopen(None, false).has_compressed());
+    assert!(!reopen(None, true).has_compressed());
 }
 
 #[test]

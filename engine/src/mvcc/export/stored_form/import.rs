@@ -87,6 +87,8 @@ pub struct StoredImport<R> {
     stream: R,
     bytes_left: u64,
     state: State,
+    /// The sender had no base yet.
+    needs_upgrade: bool,
     buffer: Vec<u8>,
     /// The bucket and the key of the last entry.
     last: Option<(Bucket, Vec<u8>)>,
@@ -112,12 +114,12 @@ impl<R: Read> StoredImport<R> {
             return invalid(format!("it does not have version {}", StoredForm::VERSION));
         }
         let bytes = StoredForm::declared_bytes(header).expect("the header has the magic number");
+        let meta = header[STATE_FIELD].try_into().expect("the field has the size of the state");
         Ok(StoredImport {
             stream,
             bytes_left: bytes.saturating_sub((HEADER_BYTES + CHECKSUM_BYTES) as u64),
-            state: State::decode(
-                header[STATE_FIELD].try_into().expect("the field has the size of the state"),
-            )?,
+            state: State::decode(meta)?,
+            needs_upgrade: State::needs_upgrade(meta),
             buffer: Vec::new(),
             last: None,
             last_record: None,
@@ -189,9 +191,6 @@ impl<R: Read> StoredImport<R> {
             _ if weight != Weight::Live => {
                 invalid(format!("the bucket {} has an entry that is not live", bucket.name()))
             }
-            schema::PARTITIONS | schema::RUNS | schema::KEPT_RECORDS if self.state.base.is_none() => {
-                invalid(format!("it has the bucket {}, but no sorted base", bucket.name()))
-            }
             schema::DROPPED => {
                 self.unmatched_dropped += 1;
                 Ok(())
@@ -226,11 +225,7 @@ impl<R: Read> StoredImport<R> {
 
     fn verify_head(&mut self, weight: Weight, key: &[u8], value: &[u8]) -> Result<(), ImportError> {
         let stored = decode_head(key, value)?;
-        let needs_base = stored.link.is_blind || stored.link.is_in_base;
-        if weight != stored.weight()
-            || (needs_base && self.state.base.is_none())
-            || stored.head.modified > self.state.revision
-        {
+        if weight != stored.weight() || stored.head.modified > self.state.revision {
             return invalid(format!("a head has the weight {weight:?}: {stored:?}"));
         }
         if stored.head.lease != 0 {
@@ -261,6 +256,9 @@ impl<R: Read> StoredImport<R> {
             return invalid("it is longer than it declares");
         }
         store.state = self.state;
+        if self.needs_upgrade {
+            store.upgrade()?;
+        }
         store.publish();
 
         let view = store.reader().view();

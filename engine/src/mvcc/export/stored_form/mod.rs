@@ -8,7 +8,7 @@
 //! Numbers are little endian, and each checksum is the CRC-32 of the header or entry before it. Entries ascend by
 //! bucket and key, except that the bucket `dropped` is the first: the receiver compares it with each extent as that
 //! arrives. The open extent is an ordinary entry. Pages are not copied, so the copy has no free space, and the work on
-//! both sides follows the stored bytes. The runs of a sorted base are ordinary values, so the copy is swept as far as its
+//! both sides follows the stored bytes. The runs of the base are ordinary values, so the copy is swept as far as its
 //! original.
 
 mod import;

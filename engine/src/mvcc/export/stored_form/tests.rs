@@ -18,20 +18,20 @@ fn open(file: &Arc<dyn File>) -> Store {
 
 /// A store whose keys are short, long, secret or leased, and whose compaction may be unfinished.
 fn random_store(seed: u64, writes: usize) -> Store {
-    fill(open(&(Arc::new(memory_file()) as _)), seed, writes)
+    fill(open(&(Arc::new(memory_file()) as _)), seed, writes, 1)
 }
 
-fn random_store_with_base(seed: u64, writes: usize) -> Store {
+fn random_store_with_deltas(seed: u64, writes: usize) -> Store {
     let mut store = open(&(Arc::new(memory_file()) as _));
-    store.add_base().unwrap();
     store.set_base_shape(BaseShape::TINY);
     store.set_blind_puts(true);
-    let mut store = fill(store, seed, writes);
+    let mut store = fill(store, seed, writes, 1);
     while !store.compact_slice(50).unwrap().done {}
-    fill(store, seed, writes / 4)
+    fill(store, seed, writes / 4, 1)
 }
 
-fn fill(mut store: Store, seed: u64, writes: usize) -> Store {
+/// `slices` of compaction run from time to time.
+fn fill(mut store: Store, seed: u64, writes: usize, slices: usize) -> Store {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     store
         .set_compression(Some(Compression { min_batch_bytes: 32 << 10, ..Compression::except(["secret/"]) }));
@@ -55,7 +55,7 @@ fn fill(mut store: Store, seed: u64, writes: usize) -> Store {
         match rng.random_range(0..200) {
             0 => store.checkpoint_now().unwrap(),
             1 => _ = store.compact(store.revision() - 1),
-            2 => _ = store.compact_slice(50).unwrap(),
+            2 => (0..slices).for_each(|_| _ = store.compact_slice(50).unwrap()),
             3..12 => {
                 if let Some(extents) = store.begin_extents(1 << 20) {
                     store.end_extents(extents.run(&mut |_| ()).unwrap()).unwrap();
@@ -106,7 +106,12 @@ fn a_copy_equals_its_original_and_continues_like_it() {
         drop(copy);
         assert_eq!(crate::check(&*file).unwrap().findings, [], "seed {seed}");
         let mut copy = open(&file);
-        assert!(export(&copy).0 == stream, "seed {seed}");
+        // The partitions of a copy lack the generations of their runs.
+        let without_partitions = |stream: &[u8]| {
+            let parts = parts(stream).into_iter().filter(|part| stream[part.start] != schema::PARTITIONS.0);
+            (stream.len(), Vec::from_iter(parts.flat_map(|part| stream[part].to_vec())))
+        };
+        assert!(without_partitions(&export(&copy).0) == without_partitions(&stream), "seed {seed}");
         let is_compressed = (stream.len() as u64) < original.data_bytes() / 2;
         assert_eq!(StoredForm::of(original.reader().view()).unwrap().is_compressed(), is_compressed);
         compressed += u32::from(is_compressed);
@@ -130,11 +135,11 @@ fn a_copy_equals_its_original_and_continues_like_it() {
 
 #[test]
 fn the_runs_of_a_sorted_base_do_not_reveal_a_secret() {
-    let mut store = random_store_with_base(3, 800);
+    let mut store = random_store_with_deltas(3, 800);
     let mut write = store.begin();
     write.put(b"secret/swept", SECRET, 0).unwrap();
     write.finish().unwrap();
-    let mut store = fill(store, 4, 10);
+    let mut store = fill(store, 4, 10, 1);
     store.compact(store.revision()).unwrap();
     while !store.compact_slice(50).unwrap().done {}
     store.publish();
@@ -163,7 +168,7 @@ fn with_checksum(stream: &mut [u8], part: &std::ops::Range<usize>) {
 #[test]
 fn rejects_a_damaged_stream_and_survives_a_forged_one() {
     damage_and_forge(export(&random_store(5, 200)).0);
-    damage_and_forge(export(&random_store_with_base(5, 400)).0);
+    damage_and_forge(export(&random_store_with_deltas(5, 400)).0);
 }
 
 fn damage_and_forge(stream: Vec<u8>) {
@@ -182,19 +187,36 @@ fn damage_and_forge(stream: Vec<u8>) {
     }
 }
 
-fn with_dropped_records() -> Store {
-    let mut store = random_store(5, 800);
+/// The stream of a member that has no base yet, and the same store as this release opens it.
+fn with_dropped_records() -> (Vec<u8>, Store) {
+    let file: Arc<dyn File> = Arc::new(memory_file());
+    let mut store = fill(open(&file), 5, 800, 0);
     store.compact(store.revision()).unwrap();
-    while store.contents().dropped_bytes() == 0 {
-        assert!(!store.compact_slice(1).unwrap().done);
-    }
-    store.publish();
-    store
+    let scanned = store.revision() * 3 / 4;
+    store.close_as_earlier_release(scanned).unwrap();
+
+    let store = open(&file);
+    assert!(store.contents().dropped_bytes() > 0);
+    let mut stream = export(&store).0;
+    stream[STATE_FIELD].copy_from_slice(&crate::btree::newest_meta(&*file).unwrap().unwrap().user);
+    with_checksum(&mut stream, &(0..HEADER_BYTES + CHECKSUM_BYTES));
+    (stream, store)
+}
+
+#[test]
+fn the_copy_of_a_store_without_a_base_gets_one() {
+    let (stream, original) = with_dropped_records();
+    assert_eq!(stream[STATE_FIELD.start], 6);
+    let (mut copy, _) = import(&stream).unwrap();
+    assert_eq!(copy.state, original.state);
+    while !copy.compact_slice(50).unwrap().done {}
+    assert_eq!(copy.contents().audit().unwrap(), [""; 0]);
+    assert_eq!(copy.contents().hash_all().unwrap(), original.contents().hash_all().unwrap());
 }
 
 #[test]
 fn rejects_dropped_records_that_do_not_match_an_extent() {
-    let stream = export(&with_dropped_records()).0;
+    let stream = with_dropped_records().0;
     let part = parts(&stream).swap_remove(1);
     assert_eq!(stream[part.start], schema::DROPPED.0);
     let key_end = part.start + ENTRY_HEADER_BYTES + usize::from(stream[part.start + 2]);
@@ -213,9 +235,9 @@ fn rejects_dropped_records_that_do_not_match_an_extent() {
 #[test]
 fn rejects_a_stream_without_a_bucket_that_others_refer_to() {
     let buckets = [schema::REVISIONS, schema::LEASE_KEYS, schema::DICTIONARIES, schema::DROPPED];
-    assert_missed(&export(&with_dropped_records()).0, &buckets);
+    assert_missed(&with_dropped_records().0, &buckets);
     assert_missed(
-        &export(&random_store_with_base(5, 800)).0,
+        &export(&random_store_with_deltas(5, 800)).0,
         &[schema::PARTITIONS, schema::RUNS, schema::LEASE_KEYS],
     );
 }

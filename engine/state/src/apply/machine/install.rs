@@ -26,9 +26,6 @@ impl StateMachine {
         check_is_newer(at, &store, &self.store)?;
         store.set_applied(Applied { index: at.index, term: at.term });
         cluster::store_conf_state(&mut store, &conf_state)?;
-        if self.store.has_base() {
-            store.add_base()?;
-        }
 
         // Everything is loaded before anything is replaced, so an error here leaves the old state in place.
         let leases = lease::stored(&store, &self.lessor)?;

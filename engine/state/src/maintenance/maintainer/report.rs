@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
-use engine::{DefragmentFinished, SliceKind, Slices, Store, WriteOutcome};
+use engine::{DefragmentFinished, Slices, Store, WriteOutcome};
 use entries::Maintenance;
 
 use super::Maintainer;
@@ -35,7 +35,7 @@ pub struct Report {
 pub struct Compacted {
     /// The records that it has removed.
     pub removed: usize,
-    /// Its time.
+    /// Its time on the owner's thread. The steps of the sweep run on others.
     pub took: Duration,
     /// The time of the whole compaction, if that has ended.
     pub total: Option<Duration>,
@@ -156,31 +156,29 @@ impl Maintainer {
         sizes: &StoreSizes,
         now: Instant,
     ) -> Option<Compacted> {
-        // The steps of the sweep run on other threads.
-        let timed = slices.timed.iter().find(|slice| slice.work == SliceKind::Compact);
-        let (began, ended) = timed.map_or((now, now), |timed| (timed.began, timed.ended));
         if slices.compacted.is_some() || store.compaction_pending() {
-            self.compacting_since.get_or_insert((store.compact_revision(), began));
+            self.compacting_since.get_or_insert((store.compact_revision(), now));
         }
-        let slice = slices.compacted?;
-        let removed =
-            self.hashes.as_ref().map_or(slice.removed, |hashes| hashes.take_obsolete_records() as usize);
+        let took = slices.compacted?;
+        let removed = self.hashes.as_ref().map_or(0, |hashes| hashes.take_obsolete_records() as usize);
         self.compacted_records += removed as u64;
         // Under load the sweep never ends, but it passes one compaction after another.
-        let is_passed = |revision| store.has_base() && store.has_dropped_records_up_to(revision);
-        let finished = self.compacting_since.take_if(|(revision, _)| slice.done || is_passed(*revision));
-        let total = finished.map(|(_, since)| ended - since);
+        let is_done = !store.compaction_pending();
+        let finished = self
+            .compacting_since
+            .take_if(|(revision, _)| is_done || store.has_dropped_records_up_to(*revision));
+        let total = finished.map(|(_, since)| now + took - since);
         if let Some(((revision, _), took)) = finished.zip(total) {
             let removed = std::mem::take(&mut self.compacted_records);
             events::storage::compaction_finished(
-                if slice.done { store.compact_revision() } else { revision },
+                if is_done { store.compact_revision() } else { revision },
                 took,
                 removed,
                 sizes.file_bytes(),
                 sizes.in_use_bytes(),
             );
         }
-        Some(Compacted { removed, took: ended - began, total })
+        Some(Compacted { removed, took, total })
     }
 }
 

@@ -56,7 +56,7 @@ impl Maintainer {
         self.adjust_to_memory(store, now);
         self.update_speed(store, now);
         // The sweep follows the writes, so under a steady load it never ends. It is late only while hashes hold it up.
-        let is_held = store.compaction_pending() && (!store.has_base() || self.is_hashing());
+        let is_held = store.compaction_pending() && self.is_hashing();
         self.background.observe_removal(is_held, || now);
         self.schedule_erasure(store, now);
         // An automatic erasure waits for the ordinary checkpoints.
@@ -325,7 +325,6 @@ mod tests {
     #[test]
     fn a_compaction_gets_its_hash_although_the_sweep_has_lasted_long() {
         let (mut store, mut maintainer, _worker, pace_after) = fixture();
-        store.add_base().unwrap();
         for _ in 0..2 {
             let mut write = store.begin();
             write.put(b"key", b"value", 0).unwrap();
@@ -344,7 +343,6 @@ mod tests {
     #[test]
     fn compactions_end_although_each_step_has_a_newer_one() {
         let (mut store, mut maintainer, _worker, _) = fixture();
-        store.add_base().unwrap();
         maintainer.run_inline(0);
         let mut ended = 0;
         for _ in 0..100 {

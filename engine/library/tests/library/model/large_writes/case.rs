@@ -172,7 +172,7 @@ impl Case {
     fn check_memory(&self, write: &Write, changed_bytes: usize, grown_bytes: usize) -> Result<(), String> {
         let limit = self.limits.memory_bytes;
         // A write that has begun below the limit may take another quarter of it. And a step of the sweep may add its
-        // run: a segment has a 64th of the data, and its deltas can double that.
+        // run: a partition has a 64th of the data, and its deltas can double that.
         let run_bytes = self.store.database_bytes().unwrap() as usize / 32;
         if changed_bytes > limit + limit / 4 + run_bytes {
             return Err(format!("the changes have taken {changed_bytes} bytes"));

@@ -27,9 +27,7 @@ struct Member {
 
 impl Member {
     fn new() -> Member {
-        let mut member = Member::open(harness::fake_disk::memory_file(), 1000 * HOUR);
-        member.store.add_base().unwrap();
-        member
+        Member::open(harness::fake_disk::memory_file(), 1000 * HOUR)
     }
 
     fn open(file: File, opened_at: Duration) -> Member {
