@@ -120,7 +120,7 @@ fn a_compaction_is_hashed_also_in_a_file_that_exceeds_the_memory() {
 mod long {
     use super::*;
 
-    /// Repacking extents needs new pages first, and only a checkpoint frees the old ones. With too little free space for
+    /// The sweep needs new pages first, and only a checkpoint frees the old ones. With too little free space for
     /// all extents, the compaction proceeds in parts.
     #[test]
     #[ignore = "long: run by .ci/run long"]

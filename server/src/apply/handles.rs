@@ -1,7 +1,6 @@
 //! The handles that a member's state machine shares with its handlers and tasks. To add one, list it here.
 
 use std::collections::HashMap;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 

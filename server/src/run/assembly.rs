@@ -1,6 +1,5 @@
 //! Assembles a server's member (`member/assembly.rs`) from its files and configuration, and starts its threads.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, OnceLock};

@@ -10,7 +10,6 @@ use base::files;
 use base::text::since_epoch;
 use prometheus::GaugeVec;
 use replication::{Identity, Limits, LogOpener, Position};
-use state::compression::Compression;
 use state::data_dir::DataDir;
 use state::library_records::{self, FileOptions};
 use state::storage::{DatabaseFile, StorageError, Stored, lists_member, reject_foreign_database};

@@ -313,6 +313,28 @@ fn defrag_removes_a_received_snapshot_and_names_the_copies_that_it_keeps() {
 }
 
 /// Only root can have another user's directory. For anyone else, the owner is the caller.
+/// Without the log, no part of a member opens the directory.
+#[test]
+fn only_a_command_that_writes_raises_an_earlier_format() {
+    let dir = tempfile::tempdir().unwrap();
+    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+    let run = |line: &str| run_line(&line.replace("DIR", dir.path().to_str().unwrap()));
+    assert_eq!(run("snapshot restore DIR/saved --skip-hash-check --data-dir DIR/a --wal-dir DIR/log").2, 0);
+    let [marker, database] = ["a/member/GRAVEN", "a/member/db"].map(|name| dir.path().join(name));
+    let file = Arc::new(engine::OsFile::open(&database).unwrap());
+    engine::Store::open(file, engine::Options::default()).unwrap().close_as_earlier_release(0).unwrap();
+    fs::write(&marker, "graven data directory\nformat 2\n").unwrap();
+
+    let read = || [&marker, &database].map(|path| fs::read(path).unwrap());
+    let before = read();
+    for command in ["check", "inspect"] {
+        assert_eq!(run(&format!("{command} DIR/a --wal-dir DIR/log")).2, 0);
+    }
+    assert!(read() == before);
+    assert_eq!(run("defrag --data-dir DIR/a").2, 7);
+    assert!(read()[0].ends_with(b"format 6\n"));
+}
+
 #[test]
 fn defrag_leaves_the_new_log_to_the_owner_of_the_database() {
     use std::os::unix::fs::{MetadataExt as _, chown};

@@ -257,7 +257,7 @@ fn at_full_speed_a_checkpoint_starts_when_it_frees_much() {
 
 #[test]
 fn the_steps_of_a_sweep_cause_one_checkpoint_after_their_end() {
-    let mut fixture = compacting(Duration::from_millis(50));
+    let mut fixture = compacting(CheckpointPolicy::default().spacing / 10);
     let generation = fixture.store.tree.generation();
     let began = fixture.now;
     fixture.until("the compaction ends", |_, store| !store.compaction_pending());

@@ -73,6 +73,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
+    use crate::mvcc::SweepPurpose;
     use crate::tests::memory_file;
     use crate::{Options, Store};
 
@@ -82,7 +83,6 @@ mod tests {
         const MOVED_BYTES: i64 = 1400;
         let rng = &mut ChaCha8Rng::seed_from_u64(1);
         let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
-        let mut tombstone_bytes = 0;
         for round in 0..100 {
             for _ in 0..rng.random_range(1..6) {
                 let mut write = store.begin();
@@ -103,14 +103,15 @@ mod tests {
             let before = store.data_bytes();
             store.compact(freed.revision).unwrap();
             while !store.compact_slice(100).unwrap().done {}
+            store.reclaim_base();
+            while store.sweep_here(SweepPurpose::Reclaim).unwrap() {}
             let dropped = before as i64 - store.data_bytes() as i64;
-            let counted = freed.bytes.max(tombstone_bytes) as i64;
+            let counted = freed.bytes as i64;
             assert!(dropped >= counted - MOVED_BYTES, "round {round}: {dropped} for {freed:?}");
             assert!(
-                freed.bytes >= wanted || dropped <= counted + MOVED_BYTES,
+                freed.bytes >= wanted || dropped <= counted + freed.tombstone_bytes as i64 + MOVED_BYTES,
                 "round {round}: {dropped} for {freed:?}"
             );
-            tombstone_bytes = freed.tombstone_bytes;
         }
     }
 }

@@ -31,7 +31,7 @@ enum Use {
     ClientSnapshot,
     PeerSnapshot,
     Hash,
-    /// A compaction that repacks the values, and a defragmentation that moves them.
+    /// A compaction that copies the values, and a defragmentation that moves them.
     Compaction,
     /// Puts that keep the value.
     Rewrite,

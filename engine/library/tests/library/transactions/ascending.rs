@@ -86,7 +86,7 @@ fn any_call_after_a_direct_load_keeps_all_its_puts() {
         let options = small().member_options(|member| {
             member.buffer_bytes = Some(16 << 10);
             member.max_held_bytes = 64 << 10;
-            member.base_shape = Some(engine::BaseShape::TINY);
+            member.base_shape = engine::BaseShape::TINY;
         });
         let (_dir, store) = new_store(&options);
         let earlier = store.put("row/01500 between", "earlier").unwrap();
