@@ -48,7 +48,7 @@
 //!   entries again, or the state's applied index shows that they were committed. After a kill it includes the log's
 //!   entries that were published (`known_commit.rs`).
 //! - Startup rejects a log that ends before the state, starts after it, or has another term at the applied index.
-//!   Replay changes only memory, so a rejection leaves the stored state and the entries untouched.
+//!   It does so before the replay, so a rejection leaves the stored state and the entries untouched.
 //! - A snapshot replaces the state and the log atomically (`raft_core/snapshots.rs`).
 //! - A member that lost acknowledged data does not vote until it has that data again (`node/recovery.rs`). A member
 //!   whose log was wiped does not start.

@@ -87,6 +87,9 @@ pub struct Recovered {
     pub hard_state: Option<HardState>,
     /// All entries that are still in the log, consecutive, the first right after `start`.
     pub entries: Vec<Entry>,
+    /// The index of an entry that a hard state called committed, and that a later batch replaced. The log accepts that,
+    /// but raft never does it.
+    pub replaced_commit: Option<u64>,
     /// The last write, if it was torn.
     pub torn_tail: Option<TornTail>,
     /// The position before the first entry.

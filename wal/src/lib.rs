@@ -132,9 +132,6 @@
 //! No log can detect the loss of everything after some instant: an older disk image, or the newest segment and the
 //! preallocated file missing together. The caller must check its applied index against the log for that.
 //!
-//! [`UnopenedLog::open_streaming`] delivers batches before this classification is complete. The same code then decides
-//! in the same order, so streaming does not change which logs are rejected, or with which error.
-//!
 //! Across files, segment ids are consecutive. A header records its own id, and the previous segment's end and last
 //! checksum. Every frame names the oldest segment still needed. A missing, swapped, copied or foreign segment
 //! contradicts one of these. Stale frames in a recycled file have the wrong stamp, segment id, position and sequence. A
@@ -200,7 +197,6 @@ pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};
 pub use probe::{Probe, ProbeRow, Timing, probe};
 pub use reader::{EntryReader, Follower};
-pub use recovery::streaming::RecoveredBatch;
 pub use scrub::{Scrub, ScrubProgress};
 pub use stats::{Histogram, NextSegment, Stats};
 pub use write::Write;

@@ -1,5 +1,7 @@
 //! Consistency checks between a log and a state. They run at every start, and in tools that inspect a stopped member.
 
+use base::mutants::fault;
+
 use crate::entry::{EntryKind, Position, from_wal};
 use crate::error::Error;
 use crate::format_v1::{self, BatchV1};
@@ -32,6 +34,7 @@ impl LogRange {
         }
 
         let log_term = term_at(applied.index);
+        fault!(ReplayFault::IgnoresTermMismatch, let log_term = applied.term);
         if applied.index > 0 && log_term != applied.term {
             return Err(Error::TermMismatch { index: applied.index, state_term: applied.term, log_term });
         }

@@ -18,7 +18,7 @@
 //! | what a state must implement | `state_machine.rs` |
 //! | opening the log, and why a crash during a start is harmless | `startup/mod.rs` |
 //! | creating the log | `startup/bootstrap.rs` |
-//! | replay | `startup/replay.rs`, `startup/long_log.rs` |
+//! | replay | `startup/replay.rs` |
 //! | whether a log and a state belong together | `consistency.rs` |
 //! | facts that the next start must know | `markers.rs` |
 //!
@@ -43,7 +43,7 @@ pub use error::Error;
 pub use markers::MarkerFile;
 pub use membership::{Membership, MembershipChange, MembershipKind};
 pub use startup::bootstrap::{decode_identity, encode_identity};
-pub use startup::long_log::{LoggedChange, decode_change_in};
+pub use startup::logged_changes::{LoggedChange, decode_change_in};
 pub use startup::sole_member::{SoleLog, apply_followed};
 pub use startup::{Log, LogOpener};
 pub use state_machine::{
@@ -59,4 +59,4 @@ pub use membership::ConfChange;
 pub use startup::replay::{PREFETCH_ENTRIES, prefetch};
 pub use status::{Cells, StageTime, set_flag, set_number};
 // For its tests, which compare these with raft.
-pub use {membership::after_change, startup::bootstrap::bootstrap_entries, startup::replay::Replay};
+pub use {membership::after_change, startup::bootstrap::bootstrap_entries};

@@ -11,8 +11,9 @@ use entries::format_v1::{BatchV1, writer};
 use entries::{
     Apply, Bootstrap, Config, EntryKind, Error, Identity, InitialMember, Inspect, Leadership, LogOpener,
     Maintain, Maintenance, Membership, MembershipChange, MembershipKind, Position, Progress, RejectReason,
-    Replay, Snapshot, Snapshots, bootstrap_entries, to_wal,
+    Snapshot, Snapshots, bootstrap_entries, to_wal,
 };
+use harness::fake_disk::Disk;
 use harness::test_size;
 use harness::test_size::sized;
 use rand::{RngExt as _, SeedableRng as _};
@@ -45,6 +46,10 @@ struct State {
     max_unpublished_bytes: usize,
     /// Memory is full from this index on.
     full_at: Option<u64>,
+    /// Maintenance frees no memory.
+    is_disk_full: bool,
+    /// The applied index at each call of `run_maintenance`.
+    stored: Vec<u64>,
     /// The number of proposals in each call of `prefetch`.
     prefetched: Vec<usize>,
 }
@@ -122,7 +127,11 @@ impl Snapshots for State {
 
 impl Maintain for State {
     fn run_maintenance(&mut self) -> Maintenance {
-        Maintenance::default()
+        self.stored.push(self.at.index);
+        if !self.is_disk_full && self.is_memory_full() {
+            self.full_at = None;
+        }
+        Maintenance { short_of_space: self.is_disk_full, ..Maintenance::default() }
     }
 
     fn is_memory_full(&self) -> bool {
@@ -132,9 +141,15 @@ impl Maintain for State {
     fn storage_failed(&mut self, _: &Error) {}
 }
 
+/// Its entries replace all earlier ones from their first index on.
+struct Append {
+    entries: Vec<wal::Entry>,
+    hard_state: Option<wal::HardState>,
+}
+
 /// A log's appends, and the true commit index after each. The log records it later, or never.
 struct History {
-    appends: Vec<wal::RecoveredBatch>,
+    appends: Vec<Append>,
     committed: Vec<u64>,
 }
 
@@ -144,7 +159,7 @@ impl History {
         let members = [InitialMember { id: IDENTITY.member_id, context: Bytes::new() }];
         let bootstrap = bootstrap_entries(&members).into_iter().map(to_wal).collect();
         let mut hard_state = wal::HardState { term: 1, vote: 0, commit: 1 };
-        history.append(wal::Position::default(), bootstrap, Some(hard_state), 1);
+        history.append(bootstrap, Some(hard_state), 1);
         let mut log = history.log();
         let mut committed = 1;
         // The first appends use log format 1.
@@ -164,7 +179,6 @@ impl History {
                     .map(|offset| entry(random, before + 1 + offset, hard_state.term, number < is_v1))
                     .collect(),
             };
-            let offset = wal::Position { index: before, term: log.last().map_or(0, |entry| entry.term) };
             log.extend(entries.iter().cloned());
             if random.random_bool(0.6) {
                 committed = random.random_range(committed..=log.len() as u64);
@@ -175,19 +189,13 @@ impl History {
             }
             // A new term is persisted before or with its first entries.
             let calls = (records_commit || replaces || entries.is_empty()).then_some(hard_state);
-            history.append(offset, entries, calls, committed);
+            history.append(entries, calls, committed);
         }
         history
     }
 
-    fn append(
-        &mut self,
-        before: wal::Position,
-        entries: Vec<wal::Entry>,
-        hard_state: Option<wal::HardState>,
-        committed: u64,
-    ) {
-        self.appends.push(wal::RecoveredBatch { before, entries, hard_state });
+    fn append(&mut self, entries: Vec<wal::Entry>, hard_state: Option<wal::HardState>, committed: u64) {
+        self.appends.push(Append { entries, hard_state });
         self.committed.push(committed);
     }
 
@@ -195,8 +203,8 @@ impl History {
     fn log(&self) -> Vec<wal::Entry> {
         let mut log = Vec::new();
         for append in &self.appends {
-            if !append.entries.is_empty() {
-                log.truncate(append.before.index as usize);
+            if let Some(first) = append.entries.first() {
+                log.truncate(first.index as usize - 1);
             }
             log.extend(append.entries.iter().cloned());
         }
@@ -209,32 +217,26 @@ impl History {
         position(&self.log(), random.random_range(0..=committed))
     }
 
-    /// The index that a replay reaches if it sees only the first `published` appends.
-    fn reach(&self, published: usize, state: &State) -> u64 {
-        let initial = state.at;
-        let log = self.log();
-        let change = |entry: &&wal::Entry| entry.index > initial.index && is_change(entry);
-        let limit = log.iter().find(change).map_or(u64::MAX, |entry| entry.index - 1);
-        let mut reached = initial.index;
-        for append in &self.appends[..published] {
-            let last = append.before.index + append.entries.len() as u64;
-            let follows = append.before.index <= initial.index && initial.index <= last;
-            if !append.entries.is_empty() && follows {
-                let term = match append.before.index == initial.index {
-                    true => append.before.term,
-                    false => append.entries[(initial.index - append.before.index) as usize - 1].term,
-                };
-                if term != initial.term {
-                    return reached;
-                }
-            }
-            let commit = append.hard_state.map_or(0, |hard_state| hard_state.commit);
-            reached = reached.max(commit.min(limit));
-            if reached == limit || state.full_at.is_some_and(|index| reached >= index) {
-                return reached;
-            }
+    /// The commit index that the log records.
+    fn commit(&self) -> u64 {
+        self.appends.iter().rev().find_map(|append| append.hard_state).expect("the bootstrap has one").commit
+    }
+
+    /// The index that a replay reaches from `applied` without storing the state.
+    fn reach(&self, applied: u64, full_at: Option<u64>) -> u64 {
+        let change = self.log().into_iter().find(|entry| entry.index > applied && is_change(entry));
+        let before_change = change.map_or(u64::MAX, |entry| entry.index - 1);
+        self.commit().min(before_change).min(full_at.unwrap_or(u64::MAX)).max(applied)
+    }
+
+    fn write(&self, config: &Config, io: Arc<dyn wal::Io>) -> wal::Wal {
+        // This also writes the first append of every history.
+        drop(LogOpener::begin(config, Arc::clone(&io), Position::default()).unwrap());
+        let (mut log, _) = wal::Wal::open(&config.wal_dir, io, config.wal.clone()).unwrap();
+        for append in &self.appends[1..] {
+            log.append(&wal::Batch { entries: &append.entries, hard_state: append.hard_state }).unwrap();
         }
-        reached
+        log
     }
 }
 
@@ -299,57 +301,98 @@ fn calls(entries: &[wal::Entry]) -> Vec<(Position, Call)> {
 }
 
 /// Counts the seeds that exercised each case.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Coverage {
     replayed: u64,
     stale: u64,
     full: u64,
     changes: u64,
     views: u64,
+    stored: u64,
 }
 
-/// Feeds one log to one replay, as opening the log would.
+/// Short segments on the fake disk.
+fn fake_disk_config(seed: u64) -> Config {
+    let mut config = config(Path::new("/log"), seed);
+    config.wal.segment_bytes = 32 << 10;
+    config.wal.upkeep = wal::Maintenance::Inline;
+    config.limits.batch_bytes = 1;
+    config
+}
+
+/// Replays one log. Half of them are longer than the memory for entries.
 fn check_replay(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
     let random = &mut ChaCha8Rng::seed_from_u64(seed);
     let history = History::random(random);
     let log = history.log();
     let initial = history.stored(random);
-    let mut state = State { at: initial, ..State::default() };
-    if random.random_bool(0.2) {
-        state.full_at = Some(initial.index + random.random_range(1..10));
+    let mut config = fake_disk_config(seed);
+    config.limits.committed_bytes_per_turn = PUBLISH_INTERVAL_BYTES as u64;
+    config.limits.catch_up_entries = random.random_range(0..10);
+    if random.random_bool(0.5) {
+        config.limits.lag_bytes = random.random_range(0..4 << 10);
     }
+    let io: Arc<dyn wal::Io> = Arc::new(Disk::default());
+    drop(history.write(&config, Arc::clone(&io)));
+
+    let full_at = random.random_bool(0.4).then(|| initial.index + random.random_range(1..10));
+    let mut state = State { at: initial, full_at, is_disk_full: random.random_bool(0.5), ..State::default() };
     let is_foreign = initial.index > 0 && random.random_bool(0.1);
     if is_foreign {
         state.at.term = initial.term + 1;
     }
-    let published = history.appends.len() - 1;
-    let reach = history.reach(published, &state);
-    let mut replay = Replay::new(&mut state).with_publish_interval(PUBLISH_INTERVAL_BYTES);
-    history.appends[..published].iter().for_each(|append| replay.on_batch(append.clone()));
-    replay.finish(|index| Some(position(&log, index).term)).map_err(|error| error.to_string())?;
-
+    let opener = LogOpener::begin(&config, io, state.at).map_err(|error| error.to_string())?;
+    let is_long = opener.is_long();
+    let result = opener.replay(&mut state);
     let found = state.calls.lock().unwrap().clone();
+    if is_foreign {
+        check!(matches!(result, Err(Error::TermMismatch { .. })), "{result:?} for another state");
+        check!(found.is_empty(), "applied to another state");
+        return Ok(());
+    }
+
+    // The entries that have left the memory are applied, and so are the later ones as far as that stores nothing.
+    let replayed = result.map_err(|error| error.to_string())?;
+    let before = replayed.before.index;
+    let kept = Vec::from_iter(replayed.entries.into_iter().map(to_wal));
+    check!(replayed.before == position(&log, before) && kept == log[before as usize..], "kept {kept:?}");
+    check!(before <= history.commit().max(initial.index), "entry {before} is not committed");
+    check!(is_long || (before == 0 && state.stored.is_empty()), "a short log is stored: {:?}", state.stored);
+    let reach = history.reach(before.max(initial.index), state.full_at);
     check!(state.at.index == reach, "applied up to {}, not to {reach}", state.at.index);
     let expected = calls(&log[initial.index as usize..reach as usize]);
     check!(found == expected, "{found:?} instead of {expected:?}");
-    check!(!is_foreign || found.is_empty(), "applied to another state");
+
+    let kept_bytes: usize = kept.iter().map(|entry| entry.data.len()).sum();
+    let is_stuck = state.is_disk_full && state.is_memory_full();
+    let fits = kept_bytes as u64 <= config.limits.lag_bytes / 2;
+    check!(!is_long || fits || is_stuck || before >= history.commit(), "{kept_bytes} bytes are kept");
+    let mut beyond_memory =
+        found.iter().filter(|(at, _)| state.full_at.is_some_and(|index| at.index > index));
+    // Maintenance runs after a request, not after a change.
+    let first_request = beyond_memory.find(|(_, call)| *call != Call::Change).map(|(at, _)| *at);
+    check!(first_request.is_none_or(|at| at == state.at), "applied beyond the memory from {first_request:?}");
+    check_views(&state)?;
+
+    coverage.replayed += u64::from(!found.is_empty());
+    coverage.stale += u64::from(log.len() < history.appends.iter().map(|append| append.entries.len()).sum());
+    coverage.full += u64::from(state.is_memory_full() && reach < history.commit());
+    let next = log.get(reach as usize);
+    coverage.changes += u64::from(reach > initial.index && next.is_some_and(is_change));
+    coverage.views += u64::from(state.published.len() > 1);
+    coverage.stored += u64::from(!state.stored.is_empty());
+    Ok(())
+}
+
+fn check_views(state: &State) -> Result<(), String> {
     check!(state.unpublished_bytes == 0, "the last {} bytes are not published", state.unpublished_bytes);
     check!(
-        state.max_unpublished_bytes < PUBLISH_INTERVAL_BYTES + MAX_ENTRY_BYTES,
+        state.max_unpublished_bytes < PUBLISH_INTERVAL_BYTES + MAX_ENTRY_BYTES / 2,
         "{} bytes without a view",
         state.max_unpublished_bytes
     );
     let views = state.published.iter().all(|view| view.applied <= view.commit);
     check!(views, "published before it was committed: {:?}", state.published);
-
-    let committed = history.appends[..published].iter().filter_map(|append| append.hard_state);
-    let commit = committed.map(|hard_state| hard_state.commit).max().unwrap_or(0);
-    coverage.replayed += u64::from(!found.is_empty());
-    coverage.stale += u64::from(log.len() < history.appends.iter().map(|append| append.entries.len()).sum());
-    coverage.full += u64::from(state.is_memory_full() && reach < commit);
-    let next = log.get(reach as usize);
-    coverage.changes += u64::from(reach > initial.index && next.is_some_and(is_change));
-    coverage.views += u64::from(state.published.len() > 1);
     Ok(())
 }
 
@@ -363,10 +406,10 @@ fn replay_applies_exactly_the_committed_entries() {
     for seed in test_size::seeds(0..seeds()) {
         check_replay(seed, &mut coverage).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
-    let Coverage { replayed, stale, full, changes, views } = coverage;
-    let rarest = [replayed, stale, full, changes, views].into_iter().min().unwrap_or(0);
+    let Coverage { replayed, stale, full, changes, views, stored } = coverage;
+    let rarest = [replayed, stale, full, changes, views, stored].into_iter().min().unwrap_or(0);
     if test_size::has_usual_seeds() {
-        assert!(rarest > seeds() / 50, "{replayed} {stale} {full} {changes} {views}");
+        assert!(rarest > seeds() / 50, "{coverage:?}");
     }
 }
 
@@ -417,13 +460,7 @@ fn io() -> Arc<dyn wal::Io> {
 }
 
 fn write(dir: &Path, history: &History, end: End) {
-    let config = config(dir, 1);
-    // This also writes the first append of every history.
-    drop(LogOpener::begin(&config, io(), Position::default()).unwrap());
-    let (mut log, _) = wal::Wal::open(dir, io(), config.wal).unwrap();
-    for append in &history.appends[1..] {
-        log.append(&wal::Batch { entries: &append.entries, hard_state: append.hard_state }).unwrap();
-    }
+    let mut log = history.write(&config(dir, 1), io());
     match end {
         End::Closed => log.close().unwrap(),
         End::Killed => {}
@@ -461,9 +498,7 @@ fn start(seed: u64, end: End) -> Result<(), String> {
         state.full_at = Some(initial.index + random.random_range(1..10));
     }
     let recorded = Arc::clone(&state.calls);
-    // The last append is replayed only if a seal follows it.
-    let published = history.appends.len() - usize::from(end != End::Closed);
-    let reach = history.reach(published, &state);
+    let reach = history.reach(initial.index, state.full_at);
     let config = config(dir.path(), seed);
     let opener = LogOpener::begin(&config, io(), initial).map_err(|error| error.to_string())?;
     let opened_log = opener.replay(&mut state).map_err(|error| error.to_string())?;
@@ -510,16 +545,21 @@ fn detects_a_start_that_skips_entries_or_applies_too_many() {
 
 #[test]
 fn entries_that_were_written_one_by_one_are_announced_together() {
-    let mut state = State::default();
-    let mut replay = Replay::new(&mut state);
-    for index in 1..=150 {
-        let entry = entries::Entry { index, term: 1, kind: EntryKind::Proposal, data: "put".into() };
-        replay.on_batch(wal::RecoveredBatch {
-            before: wal::Position { index: index - 1, term: u64::from(index > 1) },
-            entries: vec![to_wal(entry)],
-            hard_state: Some(wal::HardState { term: 1, vote: 0, commit: index - 1 }),
-        });
+    let config = fake_disk_config(1);
+    let io: Arc<dyn wal::Io> = Arc::new(Disk::default());
+    let mut log = LogOpener::begin(&config, Arc::clone(&io), Position::default())
+        .and_then(|opener| opener.replay(&mut State::default()))
+        .unwrap();
+    for index in 2..=151 {
+        let entries =
+            &[to_wal(entries::Entry { index, term: 1, kind: EntryKind::Proposal, data: "put".into() })];
+        let hard_state = Some(wal::HardState { term: 1, vote: 0, commit: index - 1 });
+        log.wal.append(&wal::Batch { entries, hard_state }).unwrap();
     }
-    assert_eq!(replay.finish(|_| Some(1)).unwrap(), 149);
-    assert_eq!(state.prefetched, [64, 64, 22]);
+    drop(log);
+
+    let mut state = State { at: Position { index: 1, term: 1 }, ..State::default() };
+    let log = LogOpener::begin(&config, io, state.at).unwrap().replay(&mut state).unwrap();
+    assert_eq!(log.replayed, 149);
+    assert_eq!(state.prefetched, [64, 64, 21]);
 }

@@ -1,4 +1,4 @@
-//! A log that is longer than the memory for entries is applied and stored while it is read.
+//! A log that is longer than the memory for entries is stored during its replay.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -35,12 +35,12 @@ fn write_log(dir: &Path) -> (Vec<u8>, Journal) {
     (conf_state, journal.lock().unwrap().clone())
 }
 
-/// Starts and stops a member. Returns the proposals that it applied before its driver ran, and all of them.
+/// Starts and stops a member. Returns whether the replay has stored the state, and all proposals that were applied.
 fn restart(
     dir: &Path,
     mut state: Recorder,
     verifies_first: bool,
-) -> (usize, Vec<(Position, Bytes)>, Recorder) {
+) -> (bool, Vec<(Position, Bytes)>, Recorder) {
     let config = config(dir, 2);
     let journal = Arc::clone(&state.journal);
     let mut opener = LogOpener::begin(&config, support::io(), state.at).unwrap();
@@ -48,15 +48,16 @@ fn restart(
         opener = opener.verify().unwrap();
     }
     let log = opener.replay(&mut state).unwrap();
-    let replayed = journal.lock().unwrap().applied.len();
-    assert_eq!(state.log_durable > 0, replayed > 0, "the state is stored during the replay");
+    let kept_bytes: usize = log.entries.iter().map(|entry| entry.data.len()).sum();
+    assert!(kept_bytes as u64 <= LAG_BYTES / 2, "{kept_bytes}");
+    let is_stored = state.log_durable > 0;
     let state =
         replication::start(config, log, state, Box::new(NoPeers), base::threads::CoreCount::detected())
             .unwrap()
             .stop()
             .unwrap();
     let applied = journal.lock().unwrap().applied.clone();
-    (replayed, applied, state)
+    (is_stored, applied, state)
 }
 
 #[test]
@@ -69,11 +70,8 @@ fn the_driver_gets_only_the_newest_entries_and_each_is_applied_once() {
             0 => Recorder::default(),
             _ => Recorder::from(whole.applied[stored - 1].0, conf_state.clone()),
         };
-        let (replayed, applied, state) = restart(dir.path(), state, verifies_first);
-        assert!(
-            (PROPOSALS - stored - replayed) * PROPOSAL_BYTES <= LAG_BYTES as usize / 2,
-            "{stored}: {replayed}"
-        );
+        let (is_stored, applied, state) = restart(dir.path(), state, verifies_first);
+        assert_eq!(is_stored, (PROPOSALS - stored) * PROPOSAL_BYTES > LAG_BYTES as usize / 2, "{stored}");
         assert!(applied == whole.applied[stored..], "{stored}");
         assert_eq!(state.conf_state, conf_state);
     }

@@ -1,5 +1,5 @@
-//! Committed entries are applied while the log is being read, and a rejected log changes nothing.
-//! `src/startup/replay/tests.rs` checks that each entry is applied once and in order.
+//! Committed entries are applied once the log is verified, and a rejected log changes nothing.
+//! `src/startup/tests.rs` checks that each entry is applied once and in order.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -82,7 +82,7 @@ impl Maintain for ReplayOnly {
     }
 }
 
-/// More than a replay collects before it applies them.
+/// More than a replay prefetches at a time.
 const PROPOSALS: u64 = 100;
 
 /// Writes a log of `PROPOSALS` entries. Returns the state after the first one, and the journal of all.
@@ -126,7 +126,7 @@ fn replay_applies_committed_entries_and_the_driver_continues_after_them() {
     let mut state = ReplayOnly(state);
     let log = opener(&config, &state).replay(&mut state).unwrap();
     let replayed = applied(&journal);
-    // The last append waits for its successor, and the one before it for a commit index.
+    // The last appends may lack a commit index.
     assert!(replayed.len() as u64 >= PROPOSALS - 4, "{}", replayed.len());
     assert_eq!(replayed, whole.applied[1..=replayed.len()]);
     assert_eq!(journal.lock().unwrap().progress.len(), 1, "published once");
@@ -165,12 +165,12 @@ fn replay_continues_after_an_installed_snapshot() {
 }
 
 #[test]
-fn a_log_rejected_during_replay_changes_nothing() {
+fn a_rejected_log_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (state, _) = write_log(dir.path());
     let wal = dir.path().join("wal");
     let first = wal.join("0000000000000001.wal");
-    // Corrupt one of the last frames, which is read long after the first are applied.
+    // Corrupt one of the last frames.
     let mut bytes = std::fs::read(&first).unwrap();
     let used = bytes.iter().rposition(|&byte| byte != 0).unwrap();
     bytes[used - 1500] ^= 1;
@@ -182,7 +182,7 @@ fn a_log_rejected_during_replay_changes_nothing() {
     let mut state = ReplayOnly(state);
     let error = opener(&config, &state).replay(&mut state).unwrap_err();
     assert!(error.to_string().contains(first.to_str().unwrap()), "{error}");
-    assert!(!applied(&journal).is_empty(), "entries were applied in memory");
+    assert!(applied(&journal).is_empty(), "nothing was applied");
     assert!(journal.lock().unwrap().progress.is_empty(), "nothing was published");
     assert!(files(&wal) == before);
 }
@@ -219,7 +219,6 @@ fn rejects_a_log_that_replaces_committed_entries() {
     );
 }
 
-/// The last append is not replayed until the whole log has been read.
 #[test]
 fn rejects_a_log_whose_last_append_replaces_committed_entries() {
     let dir = tempfile::tempdir().unwrap();

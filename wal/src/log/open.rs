@@ -221,6 +221,7 @@ impl Wal {
             metadata: state.metadata,
             hard_state: state.hard_state,
             entries: state.entries,
+            replaced_commit: state.replaced_commit,
             torn_tail: state.torn_tail,
             start: state.start,
         };

@@ -14,7 +14,6 @@ use crate::inspect::Summary;
 use crate::io::{Access, Io};
 use crate::options::Options;
 use crate::recovery::scan::{Frame, Successor};
-use crate::recovery::streaming::{BatchConsumer, RecoveredBatch};
 use crate::recovery::{Headers, Keep, RecoveredState, Recovery};
 
 /// A log of which only the headers have been read. Nothing may change its segments while this value lives.
@@ -39,41 +38,20 @@ impl UnopenedLog {
 
     /// See [`Wal::open`].
     pub fn open(self, options: Options) -> Result<(Wal, Recovered), Error> {
-        let state = self.recover(Keep::Entries, None)?;
-        Wal::from_recovered(state, &self.dir, self.io, options)
-    }
-
-    /// Like [`Wal::open`], with the same result, but also passes batches to `on_batch` while the rest is being read, in
-    /// order and on this thread. It delivers every batch with entries after index `after`, and perhaps earlier ones,
-    /// but never the last batch, and not always those that were in flight with it or before it. [`Recovered`] contains
-    /// all entries again.
-    ///
-    /// `on_batch` must make no durable changes, because recovery may still fail. A later batch may replace delivered
-    /// entries, unless the caller knows that they are committed.
-    pub fn open_streaming(
-        self,
-        options: Options,
-        after: u64,
-        on_batch: &mut dyn FnMut(RecoveredBatch),
-    ) -> Result<(Wal, Recovered), Error> {
-        let state = self.recover(Keep::Entries, Some(BatchConsumer { after, on_batch }))?;
+        let state = self.recover(Keep::Entries)?;
         Wal::from_recovered(state, &self.dir, self.io, options)
     }
 
     /// See [`Wal::open_without_entries`].
     pub fn open_without_entries(self, options: Options) -> Result<(Wal, Recovered, Summary), Error> {
-        let state = self.recover(Keep::Terms, None)?;
+        let state = self.recover(Keep::Terms)?;
         let summary = Summary::of(&state);
         let (wal, recovered) = Wal::from_recovered(state, &self.dir, self.io, options)?;
         Ok((wal, recovered, summary))
     }
 
-    fn recover(&self, keep: Keep, consumer: Option<BatchConsumer<'_>>) -> Result<RecoveredState, Error> {
-        Recovery { dir: &self.dir, io: &self.io, access: Access::Write }.recover(
-            &self.headers,
-            keep,
-            consumer,
-        )
+    fn recover(&self, keep: Keep) -> Result<RecoveredState, Error> {
+        Recovery { dir: &self.dir, io: &self.io, access: Access::Write }.recover(&self.headers, keep)
     }
 }
 
@@ -117,10 +95,13 @@ impl Wal {
         }
 
         let mut next = after.max(summary.start.index) + 1;
-        // An entry that a later frame replaces has another term, or is the same entry.
+        // An entry that a later frame replaces has another term, or is the same entry. A torn frame comes after the
+        // log's last entry has been delivered.
         let mut deliver = |frame: &mut Frame| {
             for entry in mem::take(&mut frame.entries) {
-                if entry.index == next && summary.term_at(next) == Some(entry.term) {
+                let term = summary.term_at(next);
+                fault!(ReplayFault::KeepsTruncatedEntries, let term = term.and(Some(entry.term)));
+                if entry.index == next && term == Some(entry.term) {
                     next += 1;
                     on_entry(entry);
                 }
@@ -128,11 +109,7 @@ impl Wal {
         };
         for (at, header) in headers.iter().enumerate() {
             let successor = headers.get(at + 1).map_or(Successor::Nothing, Successor::Started);
-            let mut scanned = recovery.scan_segment(header, &successor, &mut deliver)?;
-            // The scan holds back the frames that may be torn. The delivered ones have no entries left.
-            for frame in &mut scanned.frames {
-                deliver(frame);
-            }
+            recovery.scan_segment(header, &successor, &mut deliver)?;
         }
 
         if next <= summary.last_index {

@@ -166,14 +166,14 @@ impl Scanned {
 
     /// Whether an inner sector of a valid frame has no stamp. In a fresh file, a torn write that misses only all-zero
     /// sectors still has a valid checksum.
-    pub(super) fn lacks_stamp(&self, frame: &Frame) -> bool {
+    fn lacks_stamp(&self, frame: &Frame) -> bool {
         let mut inner_sectors = sector_of(frame.position) + 1..sector_of(frame.end() - 1);
         inner_sectors.any(|sector| self.lanes.stamp(sector) == Stamp::Foreign)
     }
 
     /// Whether a later write may have begun before this frame was durable. The log allows that only after a frame that
     /// ends at a block boundary and is not written with the segment's header.
-    pub(super) fn may_be_overlapped(&self, position: u64, header: &FrameHeader) -> bool {
+    fn may_be_overlapped(&self, position: u64, header: &FrameHeader) -> bool {
         let ends_at_block_boundary = (position + header.frame_bytes()).is_multiple_of(BLOCK_LANES);
         let starts_segment = header.sequence == self.header.sequence && !self.header.is_written_alone;
         ends_at_block_boundary && !starts_segment

@@ -6,7 +6,6 @@ mod read_ahead;
 pub(crate) mod reading;
 mod replay;
 pub(crate) mod scan;
-pub(crate) mod streaming;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +17,6 @@ use read_ahead::ReadAhead;
 use replay::Replay;
 pub(crate) use replay::{Keep, SegmentInfo};
 use scan::{Scanned, Successor};
-use streaming::BatchConsumer;
 
 use crate::batch::{Entry, HardState, Metadata, Position, Terms, TornTail};
 use crate::error::Error;
@@ -41,6 +39,7 @@ pub(crate) struct RecoveredState {
     pub(crate) last: Position,
     pub(crate) terms: Terms,
     pub(crate) hard_state: Option<HardState>,
+    pub(crate) replaced_commit: Option<u64>,
     pub(crate) segments: Vec<SegmentInfo>,
     pub(crate) newest: Scanned,
     pub(crate) torn_tail: Option<TornTail>,
@@ -56,24 +55,16 @@ impl Recovery<'_> {
     pub(crate) fn run(&self, keep: Keep) -> Result<RecoveredState, Error> {
         // 1. Read the headers.
         let headers = self.read_all_headers()?;
-        self.recover(&headers, keep, None)
+        self.recover(&headers, keep)
     }
 
-    /// Like `run`, for headers that are already read. `consumer` gets the valid frames from the first needed one on.
-    pub(crate) fn recover(
-        &self,
-        headers: &Headers,
-        keep: Keep,
-        consumer: Option<BatchConsumer<'_>>,
-    ) -> Result<RecoveredState, Error> {
-        let jobs = read_ahead::jobs(headers, consumer.as_ref().map(|consumer| consumer.after));
+    /// Like `run`, for headers that are already read.
+    pub(crate) fn recover(&self, headers: &Headers, keep: Keep) -> Result<RecoveredState, Error> {
+        let jobs = read_ahead::jobs(headers);
 
         thread::scope(|scope| {
             // 2. Start to read ahead. The errors of a job count only when a later step asks for its result.
-            let mut ahead = match consumer {
-                None => ReadAhead::start(self, &jobs, scope, keep),
-                Some(consumer) => ReadAhead::stream(self, &jobs, scope, consumer.on_batch),
-            };
+            let mut ahead = ReadAhead::start(self, &jobs, scope, keep);
 
             // 3. Scan the newest segment, and classify its end.
             let mut newest = ahead.segment(headers.newest(), &headers.successor_of_newest())?;
@@ -116,6 +107,7 @@ impl Recovery<'_> {
                 last: replay.last,
                 terms: replay.terms,
                 hard_state: replay.hard_state,
+                replaced_commit: replay.replaced_commit,
                 segments: replay.segments,
                 newest,
                 torn_tail,

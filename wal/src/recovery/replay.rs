@@ -63,6 +63,9 @@ pub(super) struct Replay {
     pub(super) last: Position,
     pub(super) terms: Terms,
     pub(super) hard_state: Option<HardState>,
+    /// The highest commit index in the frames, as far as they had its entry.
+    commit: u64,
+    pub(super) replaced_commit: Option<u64>,
     pub(super) segments: Vec<SegmentInfo>,
 }
 
@@ -76,6 +79,8 @@ impl Replay {
             last: zero,
             terms: Terms::new(zero),
             hard_state: None,
+            commit: 0,
+            replaced_commit: None,
             segments: Vec::new(),
         }
     }
@@ -125,9 +130,17 @@ impl Replay {
         if frame.entries.is_empty() && before != self.last {
             return Err(format!("an empty frame after {before:?}"));
         }
+        let committed_term = self.terms.at(self.commit);
         self.replace_entries_after(before, &mut frame.entries)?;
-        if frame.hard_state.is_some() {
-            self.hard_state = frame.hard_state;
+        let may_replace_commit = before.index < self.commit;
+        if may_replace_commit
+            && (self.last.index < self.commit || self.terms.at(self.commit) != committed_term)
+        {
+            self.replaced_commit = Some(self.commit);
+        }
+        if let Some(hard_state) = frame.hard_state {
+            self.hard_state = Some(hard_state);
+            self.commit = self.commit.max(hard_state.commit.min(self.last.index));
         }
         Ok(())
     }

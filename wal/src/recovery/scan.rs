@@ -57,8 +57,6 @@ pub(crate) struct Scanned {
     /// The lowest segment id that the log needs after the last frame.
     pub(crate) oldest: u64,
     pub(super) ending: Ending,
-    /// An accepted frame may turn out to be torn, so the later ones are not passed on.
-    holds_back_frames: bool,
 }
 
 /// Why there is no valid frame at a position.
@@ -71,8 +69,8 @@ pub(super) struct NoFrame {
 }
 
 impl Recovery<'_> {
-    /// Reads and scans a started segment, and passes each frame to `on_frame` once it is verified. Of these, only the
-    /// last may turn out to be torn. If the scan needs sectors that the read skipped, it starts again from the first
+    /// Reads and scans a started segment, and passes each frame to `on_frame` once it is verified. The last ones may
+    /// still turn out to be torn. If the scan needs sectors that the read skipped, it starts again from the first
     /// frame. Keeps the contents in memory only for the newest segment.
     pub(crate) fn scan_segment(
         &self,
@@ -144,7 +142,6 @@ impl Scanned {
             end: header.chain_start(),
             oldest: header.oldest,
             ending: Ending::Clean,
-            holds_back_frames: false,
             header,
         }
     }
@@ -224,11 +221,7 @@ impl Scanned {
     }
 
     fn pass_on_and_accept(&mut self, mut frame: Frame, on_frame: &mut dyn FnMut(&mut Frame)) {
-        if !self.holds_back_frames {
-            on_frame(&mut frame);
-            self.holds_back_frames =
-                self.may_be_overlapped(frame.position, &frame.header) && self.lacks_stamp(&frame);
-        }
+        on_frame(&mut frame);
         self.accept(frame);
     }
 

@@ -7,29 +7,15 @@ use std::sync::Arc;
 use harness::fake_disk::{Disk, Hooked, Outcome};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use wal::{Access, Batch, File, Io, Method, Options, Recovered, UnopenedLog, Wal};
+use wal::{Access, Batch, File, Io, Method, Options, Recovered, Wal};
 
-use crate::support::{Model, append, create, dir, entry, open, options};
+use crate::support::{Model, append, create, dir, entry, open, open_in_two_passes, options};
 
 const SEEDS: u64 = 100;
 
-type Reopen = fn(Arc<dyn Io>, Options) -> Result<(Wal, Recovered), wal::Error>;
+type Reopen = fn(&Path, Arc<dyn Io>, Options) -> Result<(Wal, Recovered), wal::Error>;
 
-fn in_one_pass(io: Arc<dyn Io>, options: Options) -> Result<(Wal, Recovered), wal::Error> {
-    Wal::open(dir(), io, options)
-}
-
-fn in_two_passes(io: Arc<dyn Io>, options: Options) -> Result<(Wal, Recovered), wal::Error> {
-    let (wal, mut recovered, summary) = Wal::open_without_entries(dir(), io, options)?;
-    wal.read_entries(dir(), &summary, 0, &mut |entry| recovered.entries.push(entry))?;
-    Ok((wal, recovered))
-}
-
-fn streaming(io: Arc<dyn Io>, options: Options) -> Result<(Wal, Recovered), wal::Error> {
-    UnopenedLog::find(dir(), io)?.open_streaming(options, 0, &mut drop)
-}
-
-const REOPENINGS: [Reopen; 3] = [in_one_pass, in_two_passes, streaming];
+const REOPENINGS: [Reopen; 2] = [Wal::open, open_in_two_passes];
 
 /// Whether the log has every acknowledged entry after a history of kills. `io` is the disk as the log sees it.
 fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>, reopen: Reopen) -> Result<(), String> {
@@ -43,7 +29,7 @@ fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>, reopen: Reopen) -> Result<(), St
         wal.begin(&Batch { entries: &unacknowledged, hard_state: None }).unwrap();
         disk = disk.kill();
         let recovered;
-        (wal, recovered) = reopen(io(&disk), options.clone()).map_err(|error| error.to_string())?;
+        (wal, recovered) = reopen(dir(), io(&disk), options.clone()).map_err(|error| error.to_string())?;
         if recovered.entries.last() == unacknowledged.last() {
             model.append(&unacknowledged, None);
         }

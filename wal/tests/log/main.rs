@@ -26,8 +26,8 @@ mod reading;
 mod scrub;
 mod slow_disk;
 mod space;
-mod streaming;
 mod support;
+mod two_passes;
 
 // The log's `handoff.rs` is compiled here against `crate::sync`.
 use handoff::sync;

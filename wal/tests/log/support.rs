@@ -8,7 +8,9 @@ use bytes::Bytes;
 use harness::fake_disk::Disk;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use wal::{Batch, Entry, Error, Fill, HardState, Maintenance, Metadata, Options, Position, Recovered, Wal};
+use wal::{
+    Batch, Entry, Error, Fill, HardState, Io, Maintenance, Metadata, Options, Position, Recovered, Wal,
+};
 
 /// The log's directory on the fake disk.
 pub(crate) fn dir() -> &'static Path {
@@ -35,6 +37,17 @@ pub(crate) fn create(io: &Disk, options: &Options) -> Result<Wal, Error> {
 
 pub(crate) fn open(io: &Disk, options: &Options) -> Result<(Wal, Recovered), Error> {
     Wal::open(dir(), Arc::new(io.clone()), options.clone())
+}
+
+/// Like [`Wal::open`], in the way of a log that may not fit into memory.
+pub(crate) fn open_in_two_passes(
+    dir: &Path,
+    io: Arc<dyn Io>,
+    options: Options,
+) -> Result<(Wal, Recovered), Error> {
+    let (wal, mut recovered, summary) = Wal::open_without_entries(dir, io, options)?;
+    wal.read_entries(dir, &summary, 0, &mut |entry| recovered.entries.push(entry))?;
+    Ok((wal, recovered))
 }
 
 /// An entry whose data depends on its index, term and length.

@@ -7,13 +7,14 @@
 //!
 //! All of this assumes that the stored state has only committed entries. A crash during a start is harmless:
 //!
-//! - The replay changes only memory and free pages, so the next start repeats it. A log that is too long for that is
-//!   verified before the state is stored (`long_log.rs`).
+//! - Nothing is applied before the whole log is verified. The next start continues after the last state that the replay
+//!   has stored (`replay.rs`).
 //! - A log that was created but never written is bootstrapped again.
 //! - A marker stays until the state and the log agree, so the next start completes the installation of a snapshot.
 
 pub(crate) mod bootstrap;
-pub(crate) mod long_log;
+pub(crate) mod logged_changes;
+mod offline;
 pub(crate) mod replay;
 pub(crate) mod sole_member;
 
@@ -22,15 +23,12 @@ use std::sync::Arc;
 use base::mutants::fault;
 
 use self::bootstrap::{decode_identity, encode_identity};
-use self::replay::Replay;
 use crate::config::{Bootstrap, Config, Identity};
 use crate::consistency::LogRange;
-use crate::entry::{Entry, HardState, Position, from_wal, to_wal};
+use crate::entry::{Entry, HardState, Position, from_wal};
 use crate::error::Error;
 use crate::markers::{MarkerFile, Markers};
-use crate::membership::Membership;
 use crate::state_machine::ReplayedState;
-use long_log::Window;
 
 /// An opened or newly created log, before the member begins to append to it. The raft driver takes over its fields.
 pub struct Log {
@@ -44,8 +42,10 @@ pub struct Log {
     pub before: Position,
     /// The entries that are in memory.
     pub entries: Vec<Entry>,
-    /// Describes the entries of a long log until they are read: see `long_log`.
+    /// Describes the entries of a long log until the replay reads them.
     unread: Option<wal::Summary>,
+    /// See [`wal::Recovered::replaced_commit`].
+    replaced_commit: Option<u64>,
     /// The last stored hard state.
     pub hard_state: HardState,
     /// The number of proposals applied during the replay.
@@ -143,14 +143,17 @@ impl LogOpener {
         LogOpener { config, io, identity, applied, open: Some(log), unopened: None, unopened_bytes: 0 }
     }
 
-    /// Reads and verifies the whole log.
+    /// Reads and verifies the whole log. Keeps its entries unless it is long, which saves the replay a second read.
     fn finish(self) -> Result<Log, Error> {
         let is_long = self.is_long();
         let LogOpener { config, io, identity, applied, open, unopened, .. } = self;
         if let Some(log) = open {
             return Ok(log);
         }
-        let unopened = find_unless_known(unopened, &config, &io)?;
+        let unopened = match unopened {
+            Some(unopened) => unopened,
+            None => wal::UnopenedLog::find(&config.wal_dir, Arc::clone(&io))?,
+        };
         let options = config.wal.clone();
         if !is_long {
             let (wal, recovered) = unopened.open(options)?;
@@ -170,38 +173,14 @@ impl LogOpener {
         }
     }
 
-    /// Verifies the whole log, and applies committed entries to `state` while the rest is still being read. Checks the
-    /// log against the state both before and after the replay. A short log that is already open is not replayed.
+    /// Verifies the whole log, checks that it continues `state`, and then applies committed entries. Those from the first
+    /// membership change on, or for which the state has no memory, may remain.
     ///
-    /// After an error, discard `state`. Nothing of it has been stored, because `run_maintenance` is not called. The
-    /// exception is a log longer than [`Limits::lag_bytes`](crate::Limits::lag_bytes), which is verified first. The
-    /// state is then stored while the entries are applied.
+    /// After an error, discard `state`. Nothing of it has been stored, unless the log [is long](LogOpener::is_long).
     pub fn replay<S: ReplayedState>(self, state: &mut S) -> Result<Log, Error> {
-        if self.open.is_some() || self.is_long() {
-            let config = self.config.clone();
-            return self.finish()?.read_entries(&config, state);
-        }
-
-        let LogOpener { config, io, identity, unopened, .. } = self;
-        let unopened = find_unless_known(unopened, &config, &io)?;
-        let applied = state.last_applied();
-        let mut replay = Replay::new(state);
-        let on_batch = &mut |batch| replay.on_batch(batch);
-        let (wal, recovered) = unopened.open_streaming(config.wal.clone(), applied.index, on_batch)?;
-
-        let log = Log::from_recovered(&config, &io, identity, wal, recovered, None, applied)?;
-        log.check_state(applied)?;
-        let replayed = replay.finish(|index| log.term_at(index))?;
-        Ok(Log { replayed, ..log })
+        let config = self.config.clone();
+        self.finish()?.replay(&config, state)
     }
-}
-
-fn find_unless_known(
-    known: Option<wal::UnopenedLog>,
-    config: &Config,
-    io: &Arc<dyn wal::Io>,
-) -> Result<wal::UnopenedLog, wal::Error> {
-    known.map_or_else(|| wal::UnopenedLog::find(&config.wal_dir, Arc::clone(io)), Ok)
 }
 
 impl Log {
@@ -234,6 +213,7 @@ impl Log {
             before: applied,
             entries: Vec::new(),
             unread: None,
+            replaced_commit: None,
             hard_state: HardState::default(),
             replayed: 0,
             is_replica: false,
@@ -271,6 +251,7 @@ impl Log {
             before: recovered.start,
             entries: recovered.entries.into_iter().map(from_wal).collect::<Result<_, Error>>()?,
             unread,
+            replaced_commit: recovered.replaced_commit,
             hard_state: hard_state.unwrap_or_default(),
             replayed: 0,
             is_replica: false,
@@ -302,13 +283,19 @@ impl Log {
         self.before = at;
         self.entries = Vec::new();
         self.unread = None;
+        self.replaced_commit = None;
         Ok(self.wal.reset(at, &[], self.hard_state)?)
     }
 
     /// Rejects a state that this log does not continue.
     fn check_state(&self, applied: Position) -> Result<(), Error> {
         let range = LogRange { before: self.before, last: self.last_index(), commit: self.hard_state.commit };
-        range.check_state(applied, |index| self.term_at(index).expect("the index is within the log"))
+        range.check_state(applied, |index| self.term_at(index).expect("the index is within the log"))?;
+        if let Some(index) = self.replaced_commit.filter(|&index| index > applied.index) {
+            let why = format!("entry {index} was committed, but is replaced later in the log");
+            return Err(Error::Malformed { what: "log", why });
+        }
+        Ok(())
     }
 
     fn last_index(&self) -> u64 {
@@ -344,48 +331,4 @@ fn exists(config: &Config, io: &dyn wal::Io) -> Result<bool, Error> {
     let dir = &config.wal_dir;
     let failed = |source| wal::Error::Io { operation: "list", path: dir.clone(), offset: 0, source };
     Ok(wal::exists(dir, io).map_err(failed)?)
-}
-
-impl Log {
-    /// Whether the member has run. Before that, the log has only what its creation has written.
-    pub fn has_later_term(&self) -> bool {
-        self.hard_state.term > 1
-    }
-
-    /// Applies the rest of the entries that are known to be committed.
-    pub fn apply_committed<S: ReplayedState>(&self, config: &Config, state: &mut S) -> Result<(), Error> {
-        self.check_state(state.last_applied())?;
-        self.apply_up_to(self.hard_state.commit, config, state)?;
-
-        // The commit index is written late. But the only voter has committed every entry, until it adds a member.
-        let membership = Membership::decode(&state.stored_conf_state())?;
-        if membership.voters != [self.identity.member_id] {
-            return Ok(());
-        }
-        let later = self.entries_after(state.last_applied().index);
-        if let Some(last) = later.take_while(|entry| !entry.is_membership_change()).last() {
-            self.apply_up_to(last.index, config, state)?;
-        }
-        Ok(())
-    }
-
-    /// Erases the entries up to the index `stored`, which the state has stored. Also returns how many entries remain.
-    pub fn erase(mut self, stored: u64) -> Result<(wal::Erasure, usize), Error> {
-        let later: Vec<wal::Entry> = self.entries_after(stored).cloned().map(to_wal).collect();
-        let erasure = self.wal.erase(stored, &later)?;
-        self.wal.close()?;
-        Ok((erasure, later.len()))
-    }
-
-    fn apply_up_to<S: ReplayedState>(&self, last: u64, config: &Config, state: &mut S) -> Result<(), Error> {
-        let applied = state.last_applied();
-        let entries = self.entries_after(applied.index).take_while(|entry| entry.index <= last);
-        let commit = last.max(applied.index);
-        Window::new(state, config, commit, applied).apply_all(entries.cloned().map(Ok))?;
-        Ok(())
-    }
-
-    fn entries_after(&self, index: u64) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().filter(move |entry| entry.index > index)
-    }
 }

@@ -1,258 +1,266 @@
-//! Applies entries while the log is still being read.
+//! Applies the entries of a verified log to a state.
 //!
-//! An entry is applied once a commit index in the log covers it, because it can no longer be replaced. Replay changes
-//! only memory, and free pages of the database for a very large entry. It never calls `run_maintenance`, so a log that
-//! is later rejected leaves the stored state and the entries untouched.
+//! The `Log` keeps the newest entries in memory, in a window of limited size. A log that does not fit is read a second
+//! time. An entry that leaves the window is then applied, unless the state has it, and the state is stored as in a
+//! running member. The window exceeds its size only for uncommitted entries, or if the disk is too full to store the
+//! state.
 //!
-//! The replay stops at the first membership change, or when the state's memory is full. The later entries and the
-//! uncommitted ones stay in the `Log`, and are applied by `sole_member.rs` or by the raft driver.
+//! The committed entries in the window are applied without storing anything, up to the first membership change or until
+//! the state's memory is full. The later ones are left to `sole_member.rs` or to the raft driver.
 
 use std::collections::VecDeque;
-use std::{iter, mem};
+use std::iter;
+use std::time::Duration;
 
 use base::mutants::fault;
 
+use super::Log;
+use super::logged_changes::decode_change_in;
+use crate::config::Config;
 use crate::entry::{Entry, EntryKind, Position, from_wal};
 use crate::error::Error;
 use crate::format_v1::BatchV1;
+use crate::membership::{Membership, MembershipChange, after_change};
 use crate::state_machine::{Progress, ReplayedState};
-
-/// Bytes of entries between two published views. Each view causes pages to be copied when they change again.
-const PUBLISH_INTERVAL_BYTES: usize = 32 << 20;
 
 /// Entries between two calls of [`prefetch`].
 pub const PREFETCH_ENTRIES: usize = 64;
-/// Appends wait for further ones only up to this size.
-const MAX_WAITING_BYTES: usize = 4 << 20;
 
-/// Applies committed entries to a state while the log is still being read.
-pub struct Replay<'a, S> {
+/// The memory of an entry besides its data.
+const ENTRY_BYTES: u64 = 128;
+
+/// How often maintenance runs while the state's memory is full.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// A checkpoint may still fit when the database cannot grow, so one or two writes without space prove nothing.
+const MAX_FAILED_WRITES: u32 = 4;
+
+/// Applies entries in order, and publishes them in batches.
+pub(super) struct Replay<'a, S> {
     state: &'a mut S,
-    /// The applied position when the log was opened.
-    initial: Position,
-    applied: Position,
-    /// A light load writes one or two entries at a time. Such appends wait here, to be prefetched together.
-    waiting: Waiting,
-    /// Entries after `applied` that no commit index covers yet.
-    uncommitted: VecDeque<Entry>,
+    config: &'a Config,
     commit: u64,
-    /// The last entry that the state was asked to prefetch.
-    prefetched: u64,
+    /// The state's index when the replay began.
+    initial: u64,
     proposals: u64,
-    unpublished_bytes: usize,
-    publish_interval_bytes: usize,
-    phase: Phase,
+    unpublished_bytes: u64,
+    /// False once the disk is too full to store the state.
+    can_store: bool,
+    /// The stored state has the entries before this index.
+    release_before: Option<u64>,
 }
 
-#[derive(Default)]
-struct Waiting {
-    batches: Vec<wal::RecoveredBatch>,
-    entries: usize,
-    bytes: usize,
+/// The newest entries that have been read.
+struct Window {
+    /// The position before the first entry.
+    before: Position,
+    entries: VecDeque<Entry>,
+    bytes: u64,
 }
 
-enum Phase {
-    Running,
-    /// The remaining entries are applied after the replay.
-    Stopped,
-    /// The log replaces an entry that was already applied.
-    Contradicted {
-        index: u64,
-    },
+impl Log {
+    /// See [`LogOpener::replay`](super::LogOpener::replay).
+    pub(super) fn replay<S: ReplayedState>(mut self, config: &Config, state: &mut S) -> Result<Log, Error> {
+        self.check_state(state.last_applied())?;
+        let mut replay = Replay::new(state, config, self.hard_state.commit);
+        self.read_entries(&mut replay)?;
+        replay.apply_in_memory(&self.entries)?;
+        if replay.unpublished_bytes > 0 {
+            replay.publish();
+        }
+        Ok(Log { replayed: replay.proposals, ..self })
+    }
+
+    /// Reads the entries through a window, if the log was opened without them.
+    fn read_entries<S: ReplayedState>(&mut self, replay: &mut Replay<'_, S>) -> Result<(), Error> {
+        let Some(summary) = self.unread.take() else { return Ok(()) };
+        let config = replay.config;
+
+        // Followers may still need some applied entries.
+        let index = replay.initial.saturating_sub(config.limits.catch_up_entries).max(self.before.index);
+        let before = Position { index, term: summary.term_at(index).expect("the log reaches the state") };
+        let mut window = Window { before, entries: VecDeque::new(), bytes: 0 };
+
+        // The reading cannot be stopped, so the entries after an error are ignored.
+        let mut result = Ok(());
+        self.wal.read_entries(&config.wal_dir, &summary, index, &mut |entry| {
+            if result.is_ok() {
+                result = from_wal(entry).and_then(|entry| window.push(entry, replay));
+            }
+        })?;
+        result?;
+
+        // The first checkpoint after the start may need the space of these segments.
+        if let Some(index) = replay.release_before {
+            self.wal.release_before(index.min(window.before.index + 1))?;
+        }
+        self.before = window.before;
+        self.entries = window.entries.into();
+        Ok(())
+    }
+}
+
+impl Window {
+    /// Adds the next entry of the log, and passes the oldest ones to `replay` while the window is too large.
+    fn push<S: ReplayedState>(&mut self, entry: Entry, replay: &mut Replay<'_, S>) -> Result<(), Error> {
+        self.bytes += memory_of(&entry);
+        self.entries.push_back(entry);
+
+        // The state has only committed entries, even if the stored commit index is lower.
+        let last_committed = replay.commit.max(replay.initial);
+        while self.bytes > replay.config.limits.lag_bytes / 2
+            && replay.can_store
+            && let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= last_committed)
+        {
+            self.bytes -= memory_of(&entry);
+            self.before = entry.position();
+            if entry.index <= replay.initial {
+                continue;
+            }
+            if entry.index.is_multiple_of(PREFETCH_ENTRIES as u64) {
+                prefetch_without_tickets(replay.state, iter::once(&entry).chain(&self.entries));
+            }
+            replay.apply_and_store(entry)?;
+        }
+        Ok(())
+    }
+}
+
+fn memory_of(entry: &Entry) -> u64 {
+    entry.data.len() as u64 + ENTRY_BYTES
 }
 
 impl<'a, S: ReplayedState> Replay<'a, S> {
     /// Begins after the last entry that `state` has applied.
-    pub fn new(state: &'a mut S) -> Self {
-        let initial = state.last_applied();
-        Self {
+    pub(super) fn new(state: &'a mut S, config: &'a Config, commit: u64) -> Self {
+        Replay {
+            initial: state.last_applied().index,
             state,
-            initial,
-            applied: initial,
-            waiting: Waiting::default(),
-            uncommitted: VecDeque::new(),
-            commit: 0,
-            prefetched: 0,
+            config,
+            commit,
             proposals: 0,
             unpublished_bytes: 0,
-            publish_interval_bytes: PUBLISH_INTERVAL_BYTES,
-            phase: Phase::Running,
+            can_store: true,
+            release_before: None,
         }
     }
 
-    /// Publishes after this many bytes, so that a test needs no long log.
-    #[cfg(feature = "testing")]
-    #[must_use]
-    pub fn with_publish_interval(self, bytes: usize) -> Self {
-        Self { publish_interval_bytes: bytes, ..self }
-    }
-
-    /// Takes the next append of the log.
-    pub fn on_batch(&mut self, batch: wal::RecoveredBatch) {
-        self.waiting.entries += batch.entries.len().max(1);
-        self.waiting.bytes += batch.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
-        self.waiting.batches.push(batch);
-        if self.waiting.entries >= PREFETCH_ENTRIES || self.waiting.bytes >= MAX_WAITING_BYTES {
-            self.replay_waiting();
-        }
-    }
-
-    fn replay_waiting(&mut self) {
-        let batches = mem::take(&mut self.waiting).batches;
-        if matches!(self.phase, Phase::Running) {
-            self.prefetch_batches(&batches);
-        }
-        for batch in batches {
-            self.replay(batch);
-        }
-    }
-
-    /// Prefetches the first entries of these appends that the state lacks.
-    fn prefetch_batches(&mut self, batches: &[wal::RecoveredBatch]) {
-        let entries = batches.iter().flat_map(|batch| &batch.entries);
-        let unapplied = entries.filter(|entry| entry.index > self.applied.index);
-        let next: Vec<Entry> =
-            unapplied.take(PREFETCH_ENTRIES).map_while(|entry| from_wal(entry.clone()).ok()).collect();
-        let Some(last) = next.last() else { return };
-
-        // After a gap, `prefetched` stays, so that `apply_committed` still prefetches the entries in the gap.
-        let has_gap = next[0].index > self.prefetched.max(self.applied.index) + 1;
-        if !has_gap {
-            self.prefetched = last.index;
-        }
-        prefetch_without_tickets(self.state, next.iter());
-    }
-
-    fn replay(&mut self, batch: wal::RecoveredBatch) {
-        if !matches!(self.phase, Phase::Running) {
-            return;
-        }
-        if !batch.entries.is_empty() {
-            self.append(batch.before, batch.entries);
-        }
-        if let Some(hard_state) = batch.hard_state {
-            self.commit = self.commit.max(hard_state.commit);
-        }
-        self.apply_committed();
-        fault!(ReplayFault::IgnoresFullMemory, return);
-        if self.state.is_memory_full() {
-            self.stop();
-        }
-    }
-
-    /// Takes the entries of one append. As in the log, they replace all entries after `before`.
-    fn append(&mut self, before: Position, entries: Vec<wal::Entry>) {
-        // The first appends may be older than the stored state. But once the replay has applied an entry, no later append
-        // may replace it.
-        let has_replayed = self.applied != self.initial;
-        if has_replayed && before.index < self.applied.index {
-            self.phase = Phase::Contradicted { index: before.index + 1 };
-            return;
-        }
-
-        let kept = before.index.saturating_sub(self.applied.index) as usize;
-        fault!(ReplayFault::KeepsTruncatedEntries, let kept = usize::MAX);
-        self.uncommitted.truncate(kept);
-        if self.conflicts_with_state(before.index, before.term) {
-            return self.stop();
-        }
+    /// Applies and publishes the entries that the state lacks, and returns the number of their proposals and membership
+    /// changes. The state is stored whenever its memory is full.
+    pub(super) fn apply_all(
+        mut self,
+        entries: impl Iterator<Item = Result<Entry, Error>>,
+    ) -> Result<u64, Error> {
+        let mut changes = 0;
         for entry in entries {
-            if self.conflicts_with_state(entry.index, entry.term) {
-                return self.stop();
-            }
-            if entry.index <= self.applied.index {
+            let entry = entry?;
+            if entry.index <= self.initial {
                 continue;
             }
-            match from_wal(entry) {
-                Ok(entry) if entry.index == self.next_index() => self.uncommitted.push_back(entry),
-                _ => return self.stop(),
+            if entry.is_membership_change() {
+                changes += 1;
             }
+            self.apply_and_store(entry)?;
         }
+        self.publish();
+        Ok(self.proposals + changes)
     }
 
-    /// Whether this entry is at the state's initial index but has a different term.
-    fn conflicts_with_state(&self, index: u64, term: u64) -> bool {
-        fault!(ReplayFault::IgnoresTermMismatch, return false);
-        index == self.initial.index && term != self.initial.term
-    }
-
-    fn next_index(&self) -> u64 {
-        self.uncommitted.back().map_or(self.applied.index, |entry| entry.index) + 1
-    }
-
-    /// Reports no error: later checks find the same problem and report it.
-    fn stop(&mut self) {
-        self.phase = Phase::Stopped;
-        self.uncommitted.clear();
-    }
-
-    fn apply_committed(&mut self) {
+    /// Applies the committed entries that the state lacks, up to a membership change or until its memory is full.
+    fn apply_in_memory(&mut self, entries: &[Entry]) -> Result<(), Error> {
+        let applied = self.state.last_applied().index;
         let commit = self.commit;
         fault!(ReplayFault::AppliesPastCommit, let commit = commit + 1);
-        while let Some(entry) = self.uncommitted.pop_front_if(|entry| entry.index <= commit) {
-            let at = entry.position();
-            if at.index > self.prefetched {
-                prefetch_without_tickets(self.state, iter::once(&entry).chain(&self.uncommitted));
-                self.prefetched = at.index + self.uncommitted.len().min(PREFETCH_ENTRIES - 1) as u64;
-            }
+        let committed = &entries[..entries.partition_point(|entry| entry.index <= commit)];
+        let unapplied = &committed[committed.partition_point(|entry| entry.index <= applied)..];
 
-            let bytes = entry.data.len();
-            if !self.try_apply(at, entry) {
-                return self.stop();
-            }
-            self.applied = at;
-            self.unpublished_bytes += bytes;
-            fault!(ReplayFault::NeverPublishes, continue);
-            if self.unpublished_bytes >= self.publish_interval_bytes {
-                self.publish();
+        for chunk in unapplied.chunks(PREFETCH_ENTRIES) {
+            prefetch_without_tickets(self.state, chunk.iter());
+            for entry in chunk {
+                let is_memory_full = self.state.is_memory_full();
+                fault!(ReplayFault::IgnoresFullMemory, let is_memory_full = false);
+                if is_memory_full {
+                    return Ok(());
+                }
+                if entry.is_membership_change() {
+                    fault!(ReplayFault::SkipsConfChange, continue);
+                    return Ok(());
+                }
+                fault!(
+                    ReplayFault::SkipsEntry,
+                    if entry.index.is_multiple_of(7) {
+                        continue;
+                    }
+                );
+                fault!(CommitFault::RepeatsEntries, self.apply_requests(entry.clone())?);
+                self.apply_requests(entry.clone())?;
+                if self.is_batch_full() {
+                    self.publish();
+                }
             }
         }
+        Ok(())
     }
 
-    /// Returns false for a membership change or a malformed entry. Both end the replay.
-    fn try_apply(&mut self, at: Position, entry: Entry) -> bool {
-        if entry.is_membership_change() {
-            fault!(ReplayFault::SkipsConfChange, return true);
-            return false;
+    /// Runs maintenance after each batch, and while the state's memory is full.
+    fn apply_and_store(&mut self, entry: Entry) -> Result<(), Error> {
+        if let Some(change) = decode_change_in(&entry)? {
+            return self.apply_change(entry.position(), change);
         }
-        fault!(
-            ReplayFault::SkipsEntry,
-            if at.index.is_multiple_of(7) {
-                return true;
-            }
-        );
-        fault!(CommitFault::RepeatsEntries, _ = apply_proposals(self.state, entry.clone()));
-        let Ok(count) = apply_proposals(self.state, entry) else { return false };
-        self.proposals += count;
-        true
+        self.apply_requests(entry)?;
+        if self.is_batch_full() || (self.can_store && self.state.is_memory_full()) {
+            self.publish();
+            self.can_store = self.wait_for_memory();
+        }
+        Ok(())
+    }
+
+    fn apply_requests(&mut self, entry: Entry) -> Result<(), Error> {
+        self.unpublished_bytes += memory_of(&entry);
+        self.proposals += apply_proposals(self.state, entry)?;
+        Ok(())
+    }
+
+    fn apply_change(&mut self, at: Position, change: MembershipChange) -> Result<(), Error> {
+        // As in a running member, each change begins a new batch.
+        self.publish();
+        let mut membership = Membership::decode(&self.state.stored_conf_state())?;
+        if self.state.is_valid_conf_change(&change) {
+            membership = after_change(membership, &change);
+        }
+        self.state.apply_conf_change(at, change, membership.encode(), None);
+        self.publish();
+        Ok(())
+    }
+
+    fn is_batch_full(&self) -> bool {
+        fault!(ReplayFault::NeverPublishes, return false);
+        self.unpublished_bytes >= self.config.limits.committed_bytes_per_turn
     }
 
     fn publish(&mut self) {
         self.unpublished_bytes = 0;
-        let Position { index, term } = self.applied;
+        let Position { index, term } = self.state.last_applied();
         self.state.publish_batch(Progress { commit: self.commit, applied: index, term });
     }
 
-    /// Returns the number of proposals applied, or an error if the log replaced a committed entry. `term_at` reads the
-    /// complete log, whose last append was not replayed and may also replace entries.
-    pub fn finish(mut self, term_at: impl FnOnce(u64) -> Option<u64>) -> Result<u64, Error> {
-        self.replay_waiting();
-        let replayed = self.applied != self.initial;
-        let contradicted = match self.phase {
-            Phase::Contradicted { index } => Some(index),
-            _ if replayed && term_at(self.applied.index) != Some(self.applied.term) => {
-                Some(self.applied.index)
+    /// Runs maintenance until the state has memory again. Returns false if the disk is too full for that.
+    fn wait_for_memory(&mut self) -> bool {
+        self.state.log_durable(self.commit);
+        let mut failures = 0;
+        while failures < MAX_FAILED_WRITES {
+            let maintenance = self.state.run_maintenance();
+            // The segments are released later, because they are still being read.
+            self.release_before = self.release_before.max(maintenance.release_before);
+            if !self.state.is_memory_full() {
+                return true;
             }
-            _ => None,
-        };
-        if let Some(index) = contradicted {
-            let why = format!("entry {index} was committed, but is replaced later in the log");
-            return Err(Error::Malformed { what: "log", why });
+            if maintenance.short_of_space {
+                failures += 1;
+            }
+            std::thread::sleep(POLL_INTERVAL);
         }
-        if replayed {
-            self.publish();
-        }
-        Ok(self.proposals)
+        false
     }
 }
 
@@ -263,16 +271,13 @@ pub fn prefetch<'e, S: ReplayedState>(state: &mut S, entries: impl Iterator<Item
 }
 
 /// No caller waits for an entry that an earlier process has written.
-pub(super) fn prefetch_without_tickets<'e, S: ReplayedState>(
-    state: &mut S,
-    entries: impl Iterator<Item = &'e Entry>,
-) {
+fn prefetch_without_tickets<'e, S: ReplayedState>(state: &mut S, entries: impl Iterator<Item = &'e Entry>) {
     prefetch(state, entries.map(|entry| (entry, false)));
 }
 
 /// Applies an entry that is no membership change, and returns the number of its proposals. A malformed entry has no
 /// effect.
-pub(super) fn apply_proposals<S: ReplayedState>(state: &mut S, entry: Entry) -> Result<u64, Error> {
+fn apply_proposals<S: ReplayedState>(state: &mut S, entry: Entry) -> Result<u64, Error> {
     let at = entry.position();
     if entry.kind == EntryKind::FormerProposals {
         let batch = BatchV1::decode(entry.data)?;

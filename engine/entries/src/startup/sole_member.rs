@@ -1,7 +1,7 @@
 //! The log of a member without peers, which needs no raft: such a member is its own quorum, so it wins every election,
 //! and an entry is committed as soon as it is durable.
 
-use super::long_log::Window;
+use super::replay::Replay;
 use super::{Log, LogOpener};
 use crate::config::Config;
 use crate::consistency::LogRange;
@@ -36,8 +36,7 @@ impl Log {
         let last_term = self.term_at(last).unwrap_or(0);
         let term = self.hard_state.term.max(last_term) + 1;
         let is_committed = self.hard_state.commit >= last;
-        let replayed =
-            Window::new(state, config, last, self.before).apply_all(self.entries.into_iter().map(Ok))?;
+        let replayed = Replay::new(state, config, last).apply_all(self.entries.into_iter().map(Ok))?;
         Ok(SoleLog { wal: self.wal, term, replayed: self.replayed + replayed, is_committed })
     }
 }
@@ -49,9 +48,8 @@ pub fn apply_followed<S: ReplayedState>(
     entries: Vec<wal::Entry>,
     state: &mut S,
 ) -> Result<u64, Error> {
-    let applied = state.last_applied();
-    let last = entries.last().map_or(0, |entry| entry.index).max(applied.index);
-    Window::new(state, config, last, applied).apply_all(entries.into_iter().map(from_wal))
+    let last = entries.last().map_or(0, |entry| entry.index).max(state.last_applied().index);
+    Replay::new(state, config, last).apply_all(entries.into_iter().map(from_wal))
 }
 
 impl LogOpener {
@@ -67,6 +65,6 @@ impl LogOpener {
 
         let entries =
             summary.entries(&self.config.wal_dir, &self.io, applied.index).map(|entry| from_wal(entry?));
-        Window::new(state, &self.config, range.last, before).apply_all(entries)
+        Replay::new(state, &self.config, range.last).apply_all(entries)
     }
 }

@@ -25,8 +25,6 @@ pub enum WalFault {
     ContinuesAfterFailure,
     /// Overwrites a frame whose write failed for lack of space.
     OverwritesFailedFrame,
-    /// Streams the last frame, which may be torn.
-    StreamsLastFrame,
     /// Reports the oldest batch in flight as durable when any write completes.
     CompletesOutOfOrder,
     /// Starts a write in a block that another write in flight covers.
@@ -52,7 +50,7 @@ pub enum ReplayFault {
     SkipsEntry,
     /// Applies the entry after the commit index.
     AppliesPastCommit,
-    /// Keeps uncommitted entries that a later append has replaced.
+    /// Reads entries that a later append has replaced.
     KeepsTruncatedEntries,
     /// Continues although the log and the state have different terms at the applied index.
     IgnoresTermMismatch,

@@ -248,12 +248,7 @@ fn planted_faults_are_found() {
     };
     must_find_from(WalFault::ContinuesContext, 15, with_full_disk);
     must_find(Mutant::LogNotSynced, 40, run);
-    for fault in [
-        WalFault::KeepsOldHeader,
-        WalFault::SkipsDirectorySync,
-        WalFault::ReleasesEarly,
-        WalFault::StreamsLastFrame,
-    ] {
+    for fault in [WalFault::KeepsOldHeader, WalFault::SkipsDirectorySync, WalFault::ReleasesEarly] {
         must_find(fault, 40, run);
     }
 }

@@ -2,16 +2,12 @@
 
 use std::sync::Arc;
 
-use base::mutants::{Fault, WalFault, planted_fault};
 use harness::fake_disk::{Disk, Note};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use wal::{
-    Batch, Entry, Error, Fill, HardState, MAX_WRITES_IN_FLIGHT, Maintenance, Method, Options, Position,
-    Recovered, RecoveredBatch, UnopenedLog, Wal,
-};
+use wal::{Batch, Entry, Error, Fill, HardState, Maintenance, Method, Options, Position, Recovered, Wal};
 
-use crate::support::{Model, compress, dir, metadata, similar_data};
+use crate::support::{Model, compress, dir, metadata, open_in_two_passes, similar_data};
 
 const MAX_ENTRIES: u64 = 3;
 
@@ -88,42 +84,10 @@ fn compresses(options: &Options) -> bool {
     options.spares == 2
 }
 
-/// Every second workload opens its log with streaming.
+/// Every second workload opens its log in two passes.
 pub(crate) fn open(disk: &Disk, options: &Options) -> Result<(Wal, Recovered), Error> {
-    let io = Arc::new(disk.clone());
-    if options.method == Method::Fdatasync {
-        return Wal::open(dir(), io, options.clone());
-    }
-    let mut streamed: Vec<Entry> = Vec::new();
-    let mut on_batch = |batch: RecoveredBatch| {
-        if let Some(first) = batch.entries.first() {
-            streamed.retain(|entry| entry.index < first.index);
-            streamed.extend(batch.entries);
-        }
-    };
-    let (wal, recovered) = UnopenedLog::find(dir(), io)?.open_streaming(options.clone(), 0, &mut on_batch)?;
-    // Other planted faults must be found by their effect on recovery.
-    if matches!(planted_fault(), None | Some(Fault::Wal(WalFault::StreamsLastFrame))) {
-        let depth = if overlaps(options) { MAX_WRITES_IN_FLIGHT } else { 1 };
-        check_streamed(&streamed, &recovered, depth);
-    }
-    Ok((wal, recovered))
-}
-
-/// The streamed entries equal the recovered ones, apart from the last append, and up to `depth` before it that failed
-/// for lack of space.
-fn check_streamed(streamed: &[Entry], recovered: &Recovered, depth: usize) {
-    let streamed = &streamed[streamed.partition_point(|entry| entry.index <= recovered.start.index)..];
-    let same =
-        streamed.iter().zip(&recovered.entries).take_while(|(streamed, found)| streamed == found).count();
-    let last = &recovered.entries[same..];
-    let terms = last.chunk_by(|one, next| one.term == next.term).count();
-    assert!(
-        last.len() <= (depth + 1) * MAX_ENTRIES as usize && terms <= depth + 1,
-        "{} streamed, {same} of them recovered",
-        streamed.len()
-    );
-    assert!(streamed.len() == same || !last.is_empty(), "{} streamed, {same} recovered", streamed.len());
+    let open = if options.method == Method::Fdatasync { Wal::open } else { open_in_two_passes };
+    open(dir(), Arc::new(disk.clone()), options.clone())
 }
 
 fn entry(rng: &mut ChaCha8Rng, index: u64, term: u64, twin: bool, long: bool) -> Entry {
