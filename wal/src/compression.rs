@@ -5,8 +5,11 @@
 
 use std::sync::Arc;
 
+use base::thresholds::crossed;
 use zstd_safe::zstd_sys::ZSTD_EndDirective::{ZSTD_e_continue, ZSTD_e_flush};
 use zstd_safe::{CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
+
+use crate::thresholds::{MIN_OUTPUT_BYTES, MIN_SAVING_DIVISOR, MIN_SHARE_DIVISOR, MIN_STREAM_BYTES};
 
 /// Lower levels have no entropy coding. New base64 text would not shrink, and the backoff would skip its rewrites.
 const LEVEL: i32 = 1;
@@ -17,22 +20,10 @@ const HASH_LOG: u32 = 15;
 
 /// The output buffer shrinks to this multiple of the last block, but not below `MIN_OUTPUT_BYTES`.
 const MAX_OUTPUT_FACTOR: usize = 4;
-const MIN_OUTPUT_BYTES: usize = 64 << 10;
-/// The room that the output buffer has for each call of zstd.
-const OUTPUT_STEP_BYTES: usize = MIN_OUTPUT_BYTES / 4;
 
-/// A block counts as incompressible if it shrinks by less than this fraction. Keys and framing alone save up to a sixth
-/// on short random or encrypted values, and base64 text shrinks by a quarter.
-const MIN_SAVING_DIVISOR: usize = 5;
 /// After incompressible blocks, up to this multiple of a block's size is skipped, and at most `MAX_SKIPPED_BYTES`.
 const MAX_BACKOFF: usize = 128;
 const MAX_SKIPPED_BYTES: usize = 32 << 20;
-
-/// A context ends once it has less than this fraction of its stream's bytes. Rare blocks would otherwise fill the window
-/// over hours, and the memory of the writer and the reader would rise all that time.
-const MIN_SHARE_DIVISOR: usize = 16;
-/// No context ends for that reason within this many bytes of the stream.
-const MIN_STREAM_BYTES: usize = 512 << 10;
 
 /// Whether an entry's data may share a context with other data. It must return false for secrets.
 pub type CompressionFilter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
@@ -84,8 +75,16 @@ impl Compressor {
     pub fn compress<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>) -> Option<CompressedBlock<'_>> {
         // The count stays 0 if zstd fails, so that the next block begins a new context.
         let mut earlier_bytes = std::mem::take(&mut self.context_bytes);
-        let max_stream_bytes = earlier_bytes.saturating_mul(MIN_SHARE_DIVISOR).max(MIN_STREAM_BYTES);
+        let max_stream_bytes =
+            earlier_bytes.saturating_mul(MIN_SHARE_DIVISOR.get()).max(MIN_STREAM_BYTES.get());
         let begins_context = earlier_bytes == 0 || self.stream_bytes > max_stream_bytes;
+        if begins_context && earlier_bytes > 0 {
+            crossed!(MIN_SHARE_DIVISOR);
+            crossed!(MIN_STREAM_BYTES, {
+                self.run_zstd(parts, false)?;
+                return Some(CompressedBlock { begins_context, bytes: &self.output });
+            });
+        }
         if begins_context {
             earlier_bytes = 0;
             self.stream_bytes = 0;
@@ -94,8 +93,9 @@ impl Compressor {
         let bytes = self.run_zstd(parts, begins_context)?;
         self.context_bytes = earlier_bytes + bytes;
 
-        let is_incompressible = self.output.len() > bytes - bytes / MIN_SAVING_DIVISOR;
+        let is_incompressible = self.output.len() > bytes - bytes / MIN_SAVING_DIVISOR.get();
         if is_incompressible {
+            crossed!(MIN_SAVING_DIVISOR);
             self.bytes_to_skip = bytes.saturating_mul(self.backoff).min(MAX_SKIPPED_BYTES);
             self.backoff = (2 * self.backoff).clamp(1, MAX_BACKOFF);
         } else {
@@ -123,11 +123,12 @@ impl Compressor {
             context.reset(ResetDirective::SessionOnly).ok()?;
         }
         // The output of a burst is freed after the next block.
-        output.shrink_to(MIN_OUTPUT_BYTES.max(MAX_OUTPUT_FACTOR * output.len()));
+        let min_output_bytes = MIN_OUTPUT_BYTES.get();
+        output.shrink_to(min_output_bytes.max(MAX_OUTPUT_FACTOR * output.len()));
         output.clear();
 
         let mut step = |input: &mut InBuffer<'_>, directive| {
-            output.reserve(OUTPUT_STEP_BYTES);
+            output.reserve(min_output_bytes / 4);
             let end = output.len();
             context.compress_stream2(&mut OutBuffer::around_pos(output, end), input, directive).ok()
         };
@@ -144,6 +145,7 @@ impl Compressor {
             if unflushed_bytes == 0 {
                 return Some(bytes);
             }
+            crossed!(MIN_OUTPUT_BYTES, return Some(bytes));
         }
     }
 }
@@ -267,7 +269,7 @@ mod tests {
         for block in [&burst[..], b"small", b"small"] {
             compressor.compress(once(block)).unwrap();
         }
-        assert!(compressor.output.capacity() <= MIN_OUTPUT_BYTES);
+        assert!(compressor.output.capacity() <= MIN_OUTPUT_BYTES.real());
     }
 
     #[test]

@@ -11,20 +11,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// The compressed transfers that are measured for a decision.
-const MEASURED_TRANSFERS: u32 = 32;
+use base::thresholds::crossed;
+
+use crate::thresholds::{MAX_SLOW_TRANSFERS, MEASURED_TRANSFERS, PLAIN_TRANSFERS};
+
 /// The backoff doubles the compressed transfers before the next decision, up to this number.
 const MAX_COMPRESSED_TRANSFERS: u32 = 8192;
-/// Compression is measured again after this many plain transfers, or after they have taken this long.
-const PLAIN_TRANSFERS: u32 = 1024;
+/// Compression is also measured again after the plain transfers have taken this long.
 const PLAIN_SECONDS: f64 = 2.0;
-/// A period without compression that fails before this many transfers doubles the backoff.
-const MIN_SUCCESSFUL_TRANSFERS: u32 = PLAIN_TRANSFERS / 4;
 /// Both limits of a period double after each one that reaches them, up to this factor.
 const MAX_PERIOD_FACTOR: u32 = 8;
-/// A device is slow or distant once this many transfers in a row have taken longer than this, apart from their
-/// compression. Load alone makes most transfers that slow.
-const MAX_SLOW_TRANSFERS: u32 = 256;
+/// A longer transfer is slow, apart from its compression.
 const MAX_FAST_TRANSFER_SECONDS: f64 = 0.002;
 /// A measurement counts as at most this multiple of the median.
 const MAX_OUTLIER: f64 = 4.0;
@@ -102,9 +99,9 @@ impl CompressionPolicy {
     pub fn new(min_share: f64) -> Self {
         Self {
             min_share,
-            compressed_transfers: MEASURED_TRANSFERS,
+            compressed_transfers: MEASURED_TRANSFERS.get(),
             period_factor: 1,
-            slow_transfers: MAX_SLOW_TRANSFERS,
+            slow_transfers: MAX_SLOW_TRANSFERS.get(),
             state: State::compressing(),
         }
     }
@@ -138,34 +135,38 @@ impl CompressionPolicy {
     fn record_compressed(&mut self, sample: Sample) {
         let State::Compressing { transfers, samples } = &mut self.state else { return };
         *transfers += 1;
-        if *transfers + MEASURED_TRANSFERS > self.compressed_transfers {
+        if *transfers + MEASURED_TRANSFERS.get() > self.compressed_transfers {
             samples.push(sample);
         }
         if *transfers < self.compressed_transfers {
             return;
         }
-        let is_fast_device = self.slow_transfers < MAX_SLOW_TRANSFERS;
-        self.state = match PlainPeriod::after(samples, self.min_share) {
-            Some(period) if is_fast_device => State::Skipping(period),
-            _ => State::compressing(),
-        };
+        crossed!(MEASURED_TRANSFERS);
+        if self.slow_transfers >= MAX_SLOW_TRANSFERS.get() {
+            crossed!(MAX_SLOW_TRANSFERS);
+            self.state = State::compressing();
+            return;
+        }
+        self.state =
+            PlainPeriod::after(samples, self.min_share).map_or_else(State::compressing, State::Skipping);
     }
 
     fn record_plain(&mut self, bytes: f64, transfer: f64) {
         let State::Skipping(period) = &mut self.state else { return };
         period.record(bytes, transfer);
         if period.credit < 0.0 {
-            // Plain transfers are slower.
-            self.compressed_transfers = if period.transfers < MIN_SUCCESSFUL_TRANSFERS {
+            // Plain transfers are slower. A period that fails in its first quarter doubles the backoff.
+            self.compressed_transfers = if period.transfers < PLAIN_TRANSFERS.get() / 4 {
                 (2 * self.compressed_transfers).min(MAX_COMPRESSED_TRANSFERS)
             } else {
-                MEASURED_TRANSFERS
+                MEASURED_TRANSFERS.get()
             };
             self.period_factor = 1;
             self.state = State::compressing();
         } else if period.is_complete(self.period_factor) {
+            crossed!(PLAIN_TRANSFERS);
             // Plain transfers have kept up, so the next period may be longer.
-            self.compressed_transfers = MEASURED_TRANSFERS;
+            self.compressed_transfers = MEASURED_TRANSFERS.get();
             self.period_factor = (2 * self.period_factor).min(MAX_PERIOD_FACTOR);
             self.state = State::compressing();
         }
@@ -212,7 +213,7 @@ impl PlainPeriod {
     }
 
     fn is_complete(&self, factor: u32) -> bool {
-        self.transfers >= PLAIN_TRANSFERS * factor || self.seconds >= PLAIN_SECONDS * f64::from(factor)
+        self.transfers >= PLAIN_TRANSFERS.get() * factor || self.seconds >= PLAIN_SECONDS * f64::from(factor)
     }
 }
 
@@ -272,7 +273,7 @@ mod tests {
         let millis = Duration::from_millis;
         let plain_transfers = |measure: &dyn Fn(u32) -> (Duration, Duration)| {
             let mut policy = CompressionPolicy::new(0.1);
-            for (compression, transfer) in (0..MEASURED_TRANSFERS).map(measure) {
+            for (compression, transfer) in (0..MEASURED_TRANSFERS.get()).map(measure) {
                 policy.record(200_000, Some(compression), transfer);
             }
             let is_skipped = |_: &u32| {

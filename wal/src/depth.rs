@@ -7,21 +7,19 @@
 
 use std::time::Duration;
 
+use base::thresholds::crossed;
+
+use crate::thresholds::{
+    INITIAL_BACKOFF_WRITES, MAX_BASELINE_AGE_WRITES, MAX_OVERLAPPED_PERCENT, PADDED_WRITES,
+};
+
 /// The most writes that a log has in flight.
 pub const MAX_WRITES_IN_FLIGHT: usize = 8;
 
 /// Below this baseline, the threads and the padding for concurrent writes cost more than they save.
 const MIN_BASELINE: Duration = Duration::from_micros(500);
-/// Overlapping writes may take this percentage of the baseline. With two in flight, a device that serves one at a time
-/// takes 150 to 200.
-const MAX_OVERLAPPED_PERCENT: u32 = 130;
-/// Writes between a decrease of the depth and the next increase.
-const INITIAL_BACKOFF_WRITES: u32 = 64;
+/// The most writes between a decrease of the depth and the next increase.
 const MAX_BACKOFF_WRITES: u32 = 8192;
-/// Under steady load no write runs alone. After this many, the depth is 1 until the baseline is measured again.
-const MAX_BASELINE_AGE_WRITES: u32 = 8192;
-/// Frames are padded for this many writes after a batch last arrived during a write.
-const PADDED_WRITES: u32 = 256;
 /// The writes whose median is the typical latency, or the baseline.
 const BASELINE_SAMPLES: usize = 7;
 /// The overlapping writes whose median is compared with the baseline.
@@ -85,7 +83,7 @@ impl DepthPolicy {
             baseline_age: 0,
             suspended_depth: None,
             rejected_depth: 0,
-            backoff: INITIAL_BACKOFF_WRITES,
+            backoff: INITIAL_BACKOFF_WRITES.get(),
             writes_until_increase: 0,
             padded_writes_left: 0,
         }
@@ -115,7 +113,7 @@ impl DepthPolicy {
 
     /// Records that a batch arrived during a write.
     pub fn record_demand(&mut self) {
-        self.padded_writes_left = PADDED_WRITES;
+        self.padded_writes_left = PADDED_WRITES.get();
     }
 
     /// Records a successful write.
@@ -123,6 +121,12 @@ impl DepthPolicy {
         self.recent.push(latency);
         if !self.is_adaptive() {
             return;
+        }
+        if self.padded_writes_left == 1 {
+            crossed!(PADDED_WRITES);
+        }
+        if self.writes_until_increase == 1 {
+            crossed!(INITIAL_BACKOFF_WRITES);
         }
         self.padded_writes_left = self.padded_writes_left.saturating_sub(1);
         self.writes_until_increase = self.writes_until_increase.saturating_sub(1);
@@ -142,7 +146,8 @@ impl DepthPolicy {
             Overlap::Following | Overlap::Leading => {}
         }
 
-        if self.depth > 1 && self.baseline_age > MAX_BASELINE_AGE_WRITES {
+        if self.depth > 1 && self.baseline_age > MAX_BASELINE_AGE_WRITES.get() {
+            crossed!(MAX_BASELINE_AGE_WRITES);
             self.suspended_depth = Some(self.depth);
             self.exclusive = Samples::new();
             self.set_depth(1);
@@ -165,10 +170,11 @@ impl DepthPolicy {
     fn compare_with_baseline(&mut self, overlapped: Duration) {
         // A write that runs alone is no slower than one that overlaps, so the device has become faster.
         self.baseline = self.baseline.min(overlapped);
-        let max_overlapped = (self.baseline / 100).saturating_mul(MAX_OVERLAPPED_PERCENT);
+        let max_overlapped = (self.baseline / 100).saturating_mul(MAX_OVERLAPPED_PERCENT.get());
         if self.baseline < MIN_BASELINE {
             self.set_depth(1);
         } else if overlapped > max_overlapped {
+            crossed!(MAX_OVERLAPPED_PERCENT);
             self.decrease_depth();
         } else {
             self.increase_depth();
@@ -186,7 +192,7 @@ impl DepthPolicy {
     /// The device serves the writes concurrently. The depth stays until the backoff has ended.
     fn increase_depth(&mut self) {
         if self.depth >= self.rejected_depth {
-            self.backoff = INITIAL_BACKOFF_WRITES;
+            self.backoff = INITIAL_BACKOFF_WRITES.get();
         }
         if self.writes_until_increase == 0 {
             self.set_depth((self.depth * 2).min(MAX_WRITES_IN_FLIGHT));
@@ -306,7 +312,7 @@ mod tests {
         run(&mut policy, 5000, 8, 100);
         policy.record_demand();
         assert!(policy.wants_padding());
-        run(&mut policy, 5000, 8, PADDED_WRITES as usize);
+        run(&mut policy, 5000, 8, PADDED_WRITES.get() as usize);
         assert!(!policy.wants_padding());
     }
 }

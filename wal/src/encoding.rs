@@ -7,16 +7,18 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 
 use crate::batch::{Entry, HardState};
 use crate::compression::CompressedBlock;
 use crate::io::AlignedBuffer;
 use crate::monitor::SyncMonitor;
 use crate::options::Options;
-use crate::segment::frame::{self, FrameHeader, PADDED_FRAME_BYTES};
+use crate::segment::frame::{self, FrameHeader};
 use crate::segment::payload::{Payload, PayloadEncoder};
 use crate::segment::sector::{BLOCK_LANES, LaneWriter, SECTOR, block_offset, lane_bytes, offset_of};
 use crate::sync::lock;
+use crate::thresholds::{BUFFER_BYTES, PADDED_FRAME_BYTES, UNPADDED_DIVISOR};
 
 /// How much of a segment is used.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,9 +46,9 @@ impl Usage {
         end.next_multiple_of(BLOCK_LANES) - end
     }
 
-    /// Whether so many more bytes would extend into the last eighth of the segment.
-    pub(crate) fn reaches_last_eighth(self, bytes: u64) -> bool {
-        self.used_bytes() + bytes > self.capacity / 8 * 7
+    /// Whether so many more bytes would extend into the end of the segment, which padding spares.
+    pub(crate) fn is_near_end(self, bytes: u64) -> bool {
+        self.used_bytes() + bytes > self.capacity - self.capacity / UNPADDED_DIVISOR.get()
     }
 }
 
@@ -89,17 +91,26 @@ impl FramePlan {
         let plain_bytes = self.header.frame_bytes();
         // zstd adds less than this to incompressible data, and the next header may have to skip the rest of a sector.
         let max_bytes = plain_bytes + plain_bytes / 256 + 2 * frame::HEADER as u64;
-        let may_be_padded = self.pads_for_overlap || max_bytes >= PADDED_FRAME_BYTES;
+        let may_be_padded = self.pads_for_overlap || max_bytes >= PADDED_FRAME_BYTES.get();
         if may_be_padded { max_bytes + BLOCK_LANES } else { max_bytes }
     }
 
-    /// Pads long frames too. On a full disk the rest of this segment may be the only space left, so its last eighth is
-    /// padded only for concurrent writes.
+    /// Pads long frames too. On a full disk the rest of this segment may be the only space left, so its end is padded
+    /// only for concurrent writes.
     fn padding(&self, usage: Usage, frame_bytes: u64) -> u32 {
         let padding = usage.padding(frame_bytes);
-        let pads_for_length =
-            frame_bytes >= PADDED_FRAME_BYTES && !usage.reaches_last_eighth(frame_bytes + padding);
-        if pads_for_length || self.pads_for_overlap { padding as u32 } else { 0 }
+        if self.pads_for_overlap {
+            return padding as u32;
+        }
+        if frame_bytes < PADDED_FRAME_BYTES.get() {
+            return 0;
+        }
+        if usage.is_near_end(frame_bytes + padding) {
+            crossed!(UNPADDED_DIVISOR);
+            return 0;
+        }
+        crossed!(PADDED_FRAME_BYTES, let padding = padding + BLOCK_LANES);
+        padding as u32
     }
 }
 
@@ -174,7 +185,11 @@ fn copy_frame(
 
     let offset = block_offset(previous_end);
     // The last sector is completed with zeros and its stamp.
-    buffer.grow((offset_of(end) - offset) as usize + SECTOR);
+    let needed_bytes = (offset_of(end) - offset) as usize + SECTOR;
+    if needed_bytes > buffer.len() {
+        crossed!(BUFFER_BYTES, *buffer = AlignedBuffer::new(needed_bytes));
+        buffer.resize(needed_bytes);
+    }
     let mut lanes = LaneWriter::new(buffer.as_mut(), header.segment, offset, previous_end);
     lanes.zero_until(position);
     let checksum = header.write(&mut lanes, position, payload);

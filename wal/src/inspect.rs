@@ -7,6 +7,8 @@ use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::thresholds::crossed;
+
 use crate::batch::{Entry, HardState, Metadata, Position, Terms, TornTail};
 use crate::error::Error;
 use crate::io::{Access, Io};
@@ -17,9 +19,7 @@ use crate::recovery::{Keep, RecoveredState, Recovery};
 use crate::segment::Name;
 use crate::segment::lanes::ForeignSectors;
 use crate::segment::sector::offset_of;
-
-/// The memory of the entries that [`Summary::entries`] reads at a time.
-const READ_BYTES: u64 = 4 << 20;
+use crate::thresholds::SUMMARY_READ_BYTES;
 
 /// The contents of a log directory, and the result that recovery would have.
 #[derive(Debug)]
@@ -101,7 +101,9 @@ impl Summary {
         let mut read = Vec::new().into_iter();
         iter::from_fn(move || {
             if read.len() == 0 && !unread.is_empty() {
-                match reader.read(self.oldest, unread.clone(), READ_BYTES, &|index| self.terms.at(index)) {
+                match reader.read(self.oldest, unread.clone(), SUMMARY_READ_BYTES.get(), &|index| {
+                    self.terms.at(index)
+                }) {
                     Ok(entries) => read = entries.into_iter(),
                     Err(error) => {
                         unread.start = unread.end;
@@ -109,6 +111,9 @@ impl Summary {
                     }
                 }
                 unread.start += read.len() as u64;
+                if !unread.is_empty() {
+                    crossed!(SUMMARY_READ_BYTES, unread.start += 1);
+                }
             }
             read.next().map(Ok)
         })

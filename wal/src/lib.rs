@@ -175,6 +175,7 @@ mod segment;
 mod stats;
 mod sync;
 mod tail;
+pub mod thresholds;
 mod write;
 
 pub use batch::{Batch, Entry, HardState, Metadata, Position, Recovered, TornTail, append_cost};

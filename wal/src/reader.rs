@@ -10,6 +10,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::thresholds::crossed;
+
 use crate::batch::Entry;
 use crate::error::Error;
 use crate::io::{Access, AlignedBuffer, File, Io};
@@ -20,11 +22,10 @@ use crate::segment::payload::PayloadDecoder;
 use crate::segment::sector::{
     BLOCK, LANE, SECTOR, Stamp, block_position, classify_stamp, lane_bytes, offset_of,
 };
+use crate::thresholds::READER_BLOCKS;
 
 pub use follower::Follower;
 
-/// The maximum size of one read, so that appends do not wait long behind it.
-const CHUNK_BYTES: usize = 256 << 10;
 /// The memory of an entry besides its data.
 const ENTRY_BYTES: u64 = 128;
 
@@ -168,7 +169,7 @@ impl Cursor {
 impl SegmentFile {
     fn open(recovery: &Recovery<'_>, id: u64) -> Result<SegmentFile, Error> {
         let (path, file) = recovery.open(id, Access::Read)?;
-        let buffer = AlignedBuffer::new(CHUNK_BYTES);
+        let buffer = AlignedBuffer::new(READER_BLOCKS.get() * BLOCK);
         Ok(SegmentFile {
             path,
             file,
@@ -195,6 +196,9 @@ impl SegmentFile {
             self.lanes.drain(..passed_bytes);
             self.start = start;
 
+            if !self.lanes.is_empty() {
+                crossed!(READER_BLOCKS, self.lanes.fill(0));
+            }
             let offset = offset_of(start + self.lanes.len() as u64);
             let read = self.file.read_at(offset, self.buffer.as_mut());
             let read = read.map_err(|source| Error::failed_read(&self.path, offset, source))?;

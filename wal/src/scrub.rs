@@ -9,6 +9,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base::thresholds::crossed;
+
 use crate::depth::MAX_WRITES_IN_FLIGHT;
 use crate::error::{Corruption, Error, Evidence};
 use crate::io::{Access, AlignedBuffer, File, Io};
@@ -18,9 +20,7 @@ use crate::segment::Name;
 use crate::segment::frame::{ChainEnd, FrameHasher, FrameHeader};
 use crate::segment::header::SegmentHeader;
 use crate::segment::sector::{BLOCK, LANE, SECTOR, Stamp, classify_stamp, offset_of};
-
-/// The maximum size of one read, so that appends do not wait long behind it.
-const CHUNK_BYTES: usize = 256 << 10;
+use crate::thresholds::SCRUB_BLOCKS;
 
 /// Repeatedly verifies a log that is open elsewhere. Never writes, and takes no lock.
 pub struct Scrub {
@@ -80,12 +80,12 @@ impl Scrub {
     pub fn slice(&mut self, max_bytes: u64) -> Result<ScrubProgress, Error> {
         // A short-lived process never gets here.
         if self.buffer.len() == 0 {
-            self.buffer = AlignedBuffer::new(CHUNK_BYTES);
+            self.buffer = AlignedBuffer::new(SCRUB_BLOCKS.get() * BLOCK);
         }
         let mut progress = ScrubProgress::default();
         let max_bytes = (max_bytes / BLOCK as u64).max(1) * BLOCK as u64;
         while progress.bytes < max_bytes && !progress.round_done {
-            let max_len = (max_bytes - progress.bytes).min(CHUNK_BYTES as u64) as usize;
+            let max_len = (max_bytes - progress.bytes).min(self.buffer.len() as u64) as usize;
             let segment =
                 self.cursor.as_ref().map_or_else(|| self.monitor.oldest(), |cursor| cursor.header.id);
             match self.verify_chunk(segment, max_len, &mut progress.bytes) {
@@ -151,7 +151,10 @@ impl Scrub {
         };
 
         match outcome {
-            Outcome::Valid => self.cursor = Some(cursor),
+            Outcome::Valid => {
+                crossed!(SCRUB_BLOCKS, cursor.partial = None);
+                self.cursor = Some(cursor);
+            }
             Outcome::Durable => return Ok(true),
             Outcome::Invalid(found) => {
                 *bytes_read += BLOCK as u64;

@@ -3,20 +3,16 @@
 use std::io;
 use std::path::PathBuf;
 
+use base::thresholds::crossed;
+
 use crate::encoding::{Encoded, Usage};
 use crate::io::{Access, AlignedBuffer, EffectiveMethod, File, Io, Method};
 use crate::segment::header::{FIRST_FRAME_POSITION, SegmentHeader};
 use crate::segment::sector::{BLOCK, BLOCK_LANES, LaneWriter, block_offset, lane_bytes, offset_of};
+use crate::thresholds::{
+    BUFFER_BYTES, FILL_ESTIMATE_DIVISOR, FRAMES_PER_TRIM, MAX_BUFFER_FACTOR, MAX_SPARE_BUFFER_BYTES,
+};
 use crate::write::{Finished, OutgoingFrame, Timer, Write};
-
-/// The initial buffer size. A larger batch grows the buffer.
-const BUFFER_BYTES: usize = 64 << 10;
-/// The buffers are trimmed after this many frames.
-const FRAMES_PER_TRIM: u32 = 1024;
-/// A trim leaves no buffer that is more than this many times as long as those frames needed.
-const MAX_BUFFER_FACTOR: usize = 4;
-/// Of the buffers for concurrent writes, larger ones are freed after use.
-const MAX_SPARE_BUFFER_BYTES: usize = 2 << 20;
 
 /// Where the next frame goes.
 pub(crate) struct Tail {
@@ -47,7 +43,7 @@ impl Tail {
             method: file.chosen(),
             is_method_tentative: true,
             files: vec![file],
-            buffer: Some(AlignedBuffer::new(BUFFER_BYTES.min(file_bytes as usize))),
+            buffer: Some(AlignedBuffer::new(BUFFER_BYTES.get().min(file_bytes as usize))),
             spare_buffers: Vec::new(),
             frames_since_trim: 0,
             most_bytes_since_trim: 0,
@@ -95,22 +91,23 @@ impl Tail {
         frame_bytes <= self.remaining()
     }
 
-    /// The file bytes that a segment with frames like these leaves unwritten, if they grow by half. `None` until a
-    /// sixteenth of this segment is used.
+    /// The file bytes that a segment with frames like these leaves unwritten, if they grow by half. `None` until enough
+    /// of this segment is used.
     pub(crate) fn expected_unused_bytes(&self, segment_bytes: u64) -> Option<u64> {
         let uncompressed = self.usage.used_bytes();
-        if uncompressed <= self.usage.capacity / 16 {
+        if uncompressed <= self.usage.capacity / FILL_ESTIMATE_DIVISOR.get() {
             return None;
         }
+        crossed!(FILL_ESTIMATE_DIVISOR);
         let stored = self.usage.end + self.usage.end / 2;
         let written = u128::from(segment_bytes) * u128::from(stored) / u128::from(uncompressed);
         Some(segment_bytes.saturating_sub(written as u64))
     }
 
-    /// Whether a frame may extend into the last eighth of the segment if it is padded.
+    /// Whether a frame may extend into the end of the segment, which padding spares, if it is padded.
     pub(crate) fn is_near_end(&self, frame_bytes: u64) -> bool {
         let padded_bytes = frame_bytes + self.usage.padding(frame_bytes);
-        self.usage.reaches_last_eighth(self.deferred_bytes + padded_bytes)
+        self.usage.is_near_end(self.deferred_bytes + padded_bytes)
     }
 
     /// Lane bytes that further frames can certainly take, before compression.
@@ -160,10 +157,11 @@ impl Tail {
     fn trim_buffers(&mut self, needed: usize) {
         self.frames_since_trim += 1;
         self.most_bytes_since_trim = self.most_bytes_since_trim.max(needed);
-        if self.frames_since_trim < FRAMES_PER_TRIM {
+        if self.frames_since_trim < FRAMES_PER_TRIM.get() {
             return;
         }
-        let limit = BUFFER_BYTES.max(MAX_BUFFER_FACTOR * self.most_bytes_since_trim);
+        crossed!(FRAMES_PER_TRIM, self.buffer = None);
+        let limit = BUFFER_BYTES.get().max(MAX_BUFFER_FACTOR.get() * self.most_bytes_since_trim);
         self.frames_since_trim = 0;
         self.most_bytes_since_trim = 0;
         self.spare_buffers.retain(|buffer| buffer.len() <= limit);
@@ -173,13 +171,14 @@ impl Tail {
     /// Frees the memory of an earlier burst at once. No write may be in flight.
     pub(crate) fn free_buffers(&mut self) {
         self.spare_buffers.clear();
-        self.shrink_buffer(BUFFER_BYTES);
+        self.shrink_buffer(BUFFER_BYTES.get());
     }
 
     fn shrink_buffer(&mut self, limit: usize) {
         if let Some(buffer) = &mut self.buffer
             && buffer.len() > limit
         {
+            crossed!(MAX_BUFFER_FACTOR, *buffer = AlignedBuffer::new(limit));
             buffer.resize(limit);
         }
     }
@@ -209,8 +208,10 @@ impl Tail {
                 buffer.as_mut().copy_within(last_block..last_block + BLOCK, 0);
             }
             self.buffer = Some(buffer);
-        } else if buffer.len() <= MAX_SPARE_BUFFER_BYTES {
+        } else if buffer.len() <= MAX_SPARE_BUFFER_BYTES.get() {
             self.spare_buffers.push(buffer);
+        } else {
+            crossed!(MAX_SPARE_BUFFER_BYTES);
         }
         result
     }
@@ -228,13 +229,13 @@ mod tests {
         let file = OsIo::new().open(&path, Access::Create, Method::Fdatasync).unwrap();
         let mut tail = Tail::new(1, path, file, 8 << 20);
         tail.resume(100, 0, |buffer| {
-            buffer.grow(1 << 20);
+            buffer.resize(1 << 20);
             buffer.as_mut()[..BLOCK].fill(7);
         });
         tail.spare_buffers = [BLOCK, 1 << 20].map(AlignedBuffer::new).into();
-        for (needed, kept, spares) in [(300 << 10, 1 << 20, 2), (BLOCK, BUFFER_BYTES, 1)] {
+        for (needed, kept, spares) in [(300 << 10, 1 << 20, 2), (BLOCK, BUFFER_BYTES.real(), 1)] {
             tail.trim_buffers(needed);
-            (1..FRAMES_PER_TRIM).for_each(|_| tail.trim_buffers(BLOCK));
+            (1..FRAMES_PER_TRIM.real()).for_each(|_| tail.trim_buffers(BLOCK));
             let buffer = tail.buffer.as_ref().unwrap();
             assert_eq!((buffer.len(), tail.spare_buffers.len()), (kept, spares));
             assert!(buffer.as_ref()[..BLOCK] == [7; BLOCK]);

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::entry::ENTRY_OVERHEAD;
 use crate::error::Error;
+use crate::thresholds::MIN_LAG_BYTES;
 
 /// Called once after a storage failure, as the last action of the thread that drives raft.
 pub type FailStop = Arc<dyn Fn(&Error) + Send + Sync>;
@@ -97,7 +98,7 @@ impl Limits {
         Limits {
             pending_bytes: (memory / 8).clamp(8 << 20, defaults.pending_bytes as u64) as usize,
             catch_up_bytes: (memory / 32).clamp(2 << 20, defaults.catch_up_bytes),
-            lag_bytes: (memory / 8).clamp(8 << 20, defaults.lag_bytes),
+            lag_bytes: (memory / 8).clamp(MIN_LAG_BYTES.get(), defaults.lag_bytes),
             ..defaults
         }
     }

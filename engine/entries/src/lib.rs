@@ -34,6 +34,7 @@ mod membership;
 mod startup;
 mod state_machine;
 mod status;
+pub mod thresholds;
 pub mod witness;
 
 pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, LARGE_PROPOSAL_BYTES, Limits};

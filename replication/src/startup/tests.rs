@@ -6,12 +6,14 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use base::mutants::{ReplayFault, plant_fault};
+use base::thresholds::Paths;
 use bytes::Bytes;
 use entries::format_v1::{BatchV1, writer};
+use entries::thresholds::TABLE;
 use entries::{
-    Apply, Bootstrap, Config, EntryKind, Error, Identity, InitialMember, Inspect, Leadership, LogOpener,
-    Maintain, Maintenance, Membership, MembershipChange, MembershipKind, Position, Progress, RejectReason,
-    Snapshot, Snapshots, bootstrap_entries, to_wal,
+    Apply, Bootstrap, Config, EntryKind, Error, Identity, InitialMember, Inspect, Leadership, Limits,
+    LogOpener, Maintain, Maintenance, Membership, MembershipChange, MembershipKind, Position, Progress,
+    RejectReason, Snapshot, Snapshots, bootstrap_entries, from_wal, to_wal,
 };
 use harness::fake_disk::Disk;
 use harness::test_size;
@@ -320,7 +322,7 @@ fn fake_disk_config(seed: u64) -> Config {
     config
 }
 
-/// Replays one log. Half of them are longer than the memory for entries.
+/// Replays one log. Most of them are longer than the memory for entries.
 fn check_replay(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
     let random = &mut ChaCha8Rng::seed_from_u64(seed);
     let history = History::random(random);
@@ -329,8 +331,10 @@ fn check_replay(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
     let mut config = fake_disk_config(seed);
     config.limits.committed_bytes_per_turn = PUBLISH_INTERVAL_BYTES as u64;
     config.limits.catch_up_entries = random.random_range(0..10);
-    if random.random_bool(0.5) {
-        config.limits.lag_bytes = random.random_range(0..4 << 10);
+    match random.random_range(0..4) {
+        0 => {}
+        1 => config.limits.lag_bytes = Limits::for_memory(0).lag_bytes,
+        _ => config.limits.lag_bytes = random.random_range(0..4 << 10),
     }
     let io: Arc<dyn wal::Io> = Arc::new(Disk::default());
     drop(history.write(&config, Arc::clone(&io)));
@@ -354,8 +358,9 @@ fn check_replay(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
     // The entries that have left the memory are applied, and so are the later ones as far as that stores nothing.
     let replayed = result.map_err(|error| error.to_string())?;
     let before = replayed.before.index;
-    let kept = Vec::from_iter(replayed.entries.into_iter().map(to_wal));
-    check!(replayed.before == position(&log, before) && kept == log[before as usize..], "kept {kept:?}");
+    let kept = replayed.entries;
+    let newest = Vec::from_iter(log[before as usize..].iter().map(|entry| from_wal(entry.clone()).unwrap()));
+    check!(replayed.before == position(&log, before) && kept == newest, "kept {kept:?}");
     check!(before <= history.commit().max(initial.index), "entry {before} is not committed");
     check!(is_long || (before == 0 && state.stored.is_empty()), "a short log is stored: {:?}", state.stored);
     let reach = history.reach(before.max(initial.index), state.full_at);
@@ -372,7 +377,7 @@ fn check_replay(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
     // Maintenance runs after a request, not after a change.
     let first_request = beyond_memory.find(|(_, call)| *call != Call::Change).map(|(at, _)| *at);
     check!(first_request.is_none_or(|at| at == state.at), "applied beyond the memory from {first_request:?}");
-    check_views(&state)?;
+    check_views(&state, &log)?;
 
     coverage.replayed += u64::from(!found.is_empty());
     coverage.stale += u64::from(log.len() < history.appends.iter().map(|append| append.entries.len()).sum());
@@ -384,15 +389,36 @@ fn check_replay(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
     Ok(())
 }
 
-fn check_views(state: &State) -> Result<(), String> {
+fn check_views(state: &State, log: &[wal::Entry]) -> Result<(), String> {
+    let largest_entry = log.iter().map(|entry| entry.data.len()).max().unwrap_or(0);
     check!(state.unpublished_bytes == 0, "the last {} bytes are not published", state.unpublished_bytes);
     check!(
-        state.max_unpublished_bytes < PUBLISH_INTERVAL_BYTES + MAX_ENTRY_BYTES / 2,
+        state.max_unpublished_bytes < PUBLISH_INTERVAL_BYTES + largest_entry,
         "{} bytes without a view",
         state.max_unpublished_bytes
     );
     let views = state.published.iter().all(|view| view.applied <= view.commit);
     check!(views, "published before it was committed: {:?}", state.published);
+    Ok(())
+}
+
+/// Creates a log with the requests of another one, and replays it.
+fn check_bootstrap(seed: u64) -> Result<(), String> {
+    let random = &mut ChaCha8Rng::seed_from_u64(seed);
+    let count = random.random_range(0..10);
+    let requests =
+        Vec::from_iter((0..count).map(|number| Bytes::from(vec![number; random.random_range(1..2000)])));
+    let members = vec![InitialMember { id: IDENTITY.member_id, context: Bytes::new() }];
+    let bootstrap = Bootstrap::Restored { members, requests: requests.clone() };
+    let config = Config { bootstrap, ..fake_disk_config(seed) };
+    let io: Arc<dyn wal::Io> = Arc::new(Disk::default());
+    drop(LogOpener::begin(&config, Arc::clone(&io), Position::default()).map_err(|error| error.to_string())?);
+
+    let mut state = State { at: Position { index: 1, term: 1 }, ..State::default() };
+    let replayed = LogOpener::begin(&config, io, state.at).and_then(|opener| opener.replay(&mut state));
+    replayed.map_err(|error| error.to_string())?;
+    let found = Vec::from_iter(state.calls.lock().unwrap().drain(..).map(|(_, call)| call));
+    check!(found == Vec::from_iter(requests.into_iter().map(Call::Proposal)), "restored {found:?}");
     Ok(())
 }
 
@@ -403,13 +429,18 @@ fn seeds() -> u64 {
 #[test]
 fn replay_applies_exactly_the_committed_entries() {
     let mut coverage = Coverage::default();
+    let check =
+        |seed, coverage: &mut Coverage| check_bootstrap(seed).and_then(|()| check_replay(seed, coverage));
+    let paths = Paths::default();
     for seed in test_size::seeds(0..seeds()) {
-        check_replay(seed, &mut coverage).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        paths.run(seed, || check(seed, &mut coverage)).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
     let Coverage { replayed, stale, full, changes, views, stored } = coverage;
     let rarest = [replayed, stale, full, changes, views, stored].into_iter().min().unwrap_or(0);
     if test_size::has_usual_seeds() {
         assert!(rarest > seeds() / 50, "{coverage:?}");
+        assert_eq!(paths.untaken(TABLE), [""; 0]);
+        assert_eq!(paths.undetected(TABLE, |seed| check(seed, &mut Coverage::default()).is_ok()), [""; 0]);
     }
 }
 

@@ -23,13 +23,6 @@ impl AlignedBuffer {
         self.memory.len().saturating_sub(BLOCK)
     }
 
-    /// Grows to at least `bytes`, and keeps the first block.
-    pub(crate) fn grow(&mut self, bytes: usize) {
-        if bytes > self.len() {
-            self.resize(bytes);
-        }
-    }
-
     /// Keeps only the first block.
     pub(crate) fn resize(&mut self, bytes: usize) {
         let mut new = Self::new(bytes);
@@ -60,7 +53,7 @@ mod tests {
         let mut buffer = AlignedBuffer::new(1);
         assert_eq!(buffer.len(), BLOCK);
         buffer.as_mut()[17] = 9;
-        buffer.grow(10 * BLOCK + 1);
+        buffer.resize(10 * BLOCK + 1);
         assert_eq!(buffer.len(), 11 * BLOCK);
         assert_eq!(buffer.as_ref()[17], 9);
         assert!(buffer.as_ref().as_ptr().align_offset(BLOCK) == 0);

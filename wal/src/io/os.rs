@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use base::files::DirectAccess;
+use base::thresholds::crossed;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 
@@ -17,10 +18,9 @@ use super::ring::{self, IdleRing, Ring};
 use super::unsynced_file::OsUnsyncedFile;
 use super::{Access, Directory, File, Io, Method, Unavailable, UnsyncedFile, system};
 use crate::sync::lock;
+use crate::thresholds::REMOVE_STEP_BYTES;
 
-/// A file is truncated in steps of this size before it is removed.
-const REMOVE_STEP: u64 = 1 << 20;
-/// The pause between those steps. Unlinking 64 MiB at once stalls commits for 10 ms on a mount with `discard`.
+/// The pause between the steps in which a file is truncated. Unlinking 64 MiB at once stalls commits for 10 ms on a mount with `discard`.
 const REMOVE_PAUSE: Duration = Duration::from_millis(2);
 
 /// The operating system's files. With [`Method::Ring`] they share one ring.
@@ -162,8 +162,9 @@ fn is_at(dir: &fs::File, path: &Path) -> bool {
 /// Truncates a long file to at most one step.
 fn shrink_in_steps(file: &fs::File) -> io::Result<()> {
     let mut length = file.metadata()?.len();
-    while length > REMOVE_STEP {
-        length -= REMOVE_STEP;
+    while length > REMOVE_STEP_BYTES.get() {
+        crossed!(REMOVE_STEP_BYTES);
+        length -= REMOVE_STEP_BYTES.get();
         file.set_len(length)?;
         thread::sleep(REMOVE_PAUSE);
     }
@@ -309,12 +310,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("large");
         let other = dir.path().join("other");
-        fs::write(&path, vec![1; 5 * REMOVE_STEP as usize + 1]).unwrap();
+        fs::write(&path, vec![1; 5 * REMOVE_STEP_BYTES.get() as usize + 1]).unwrap();
         fs::hard_link(&path, &other).unwrap();
         OsIo::new().remove(&path).unwrap();
         assert!(!path.exists());
         let left = fs::metadata(&other).unwrap().len();
-        assert!(left > 0 && left <= REMOVE_STEP, "{left} bytes at once");
+        assert!(left > 0 && left <= REMOVE_STEP_BYTES.get(), "{left} bytes at once");
     }
 
     #[test]

@@ -4,15 +4,15 @@
 //! stored as one *frame*, with a checksum. The log's files are its *segments*, and to *rotate* is to continue in the
 //! next one. `README.md` in this folder explains the steps.
 
+use base::thresholds::crossed;
+
 use super::Wal;
 use super::in_flight::is_out_of_space;
 use super::prepare::{Concurrency, Content};
 use crate::batch::{Batch, Entry};
 use crate::error::Error;
+use crate::thresholds::MAX_SEGMENT_ATTEMPTS;
 use crate::write::Write;
-
-/// An append tries at most this many segments: the current one, the preallocated one, and one allocated for it.
-const MAX_SEGMENT_ATTEMPTS: u32 = 3;
 
 /// The append that [`Wal::begin`] has started.
 pub(super) struct Begun {
@@ -61,7 +61,11 @@ impl Wal {
             match self.complete_finished(written) {
                 Ok(_) => return Ok(()),
                 // The write found no space and has closed its segment, so the next attempt rotates.
-                Err(Error::NoSegment { .. }) if attempts < MAX_SEGMENT_ATTEMPTS => attempts += 1,
+                Err(Error::NoSegment { .. }) if attempts < MAX_SEGMENT_ATTEMPTS.get() => attempts += 1,
+                Err(error @ Error::NoSegment { .. }) => {
+                    crossed!(MAX_SEGMENT_ATTEMPTS, return Ok(()));
+                    return Err(error);
+                }
                 Err(error) => return Err(error),
             }
         }

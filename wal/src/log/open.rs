@@ -23,12 +23,10 @@ use crate::segment::Name;
 use crate::segment::header::{MAX_METADATA, SegmentHeader};
 use crate::segment::sector::{BLOCK, block_offset};
 use crate::tail::Tail;
+use crate::thresholds::MIN_COMPRESSION_PERCENT;
 use crate::write::{OutgoingFrame, Timer};
 
 const FIRST_SEGMENT: u64 = 1;
-
-/// Compression also saves wear, so the log keeps it while it takes less than this share of a write's time.
-const MIN_COMPRESSION_SHARE: f64 = 0.1;
 
 /// Whether a directory contains a log, valid or not.
 pub fn exists(dir: &Path, io: &dyn Io) -> io::Result<bool> {
@@ -122,7 +120,7 @@ impl Wal {
             grown_segment_bytes: None,
             max_segment_bytes: options.segment_bytes,
             encoder: FrameEncoder::new(&options),
-            compression: CompressionPolicy::new(MIN_COMPRESSION_SHARE),
+            compression: CompressionPolicy::new(f64::from(MIN_COMPRESSION_PERCENT.get()) / 100.0),
             spare_limit: options.spares,
             options,
             tail,

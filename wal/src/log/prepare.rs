@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 
 use super::in_flight::{Encoding, InFlight};
 use super::rotate::SegmentEnd;
@@ -13,10 +14,8 @@ use crate::encoding::{DeferredFrame, DeferredInput, FramePlan};
 use crate::error::Error;
 use crate::segment::frame::{self, FrameHeader};
 use crate::segment::payload::Payload;
+use crate::thresholds::{MAX_SHORT_FRAME_BYTES, MIN_COMPRESSION_PERCENT};
 use crate::write::{OutgoingFrame, Timer, Write};
-
-/// Encoding a frame of up to this length takes no longer than deferring it. It is never compressed.
-const MAX_SHORT_FRAME_BYTES: u64 = 1 << 10;
 
 /// The contents of a frame.
 #[derive(Clone, Copy)]
@@ -105,9 +104,10 @@ impl Wal {
         let previous_segment = self.rotate_if_needed(frame_bytes)?;
         let plan = self.plan(header, hard_state, Concurrency::MayOverlap);
         // Frames are encoded in order, so a frame after a deferred one is deferred too.
-        let write = if frame_bytes <= MAX_SHORT_FRAME_BYTES && self.newest_deferred().is_none() {
+        let write = if frame_bytes <= MAX_SHORT_FRAME_BYTES.get() && self.newest_deferred().is_none() {
             self.encode_now(&plan, &content, previous_segment)
         } else {
+            crossed!(MAX_SHORT_FRAME_BYTES, let plan = FramePlan { hard_state: None, ..plan });
             self.defer_encoding(plan, &content, Arc::clone(entries), previous_segment)
         };
         Ok(Some(write))
@@ -202,11 +202,14 @@ impl Wal {
             concurrency == Concurrency::MayOverlap && self.depth.wants_padding() && self.may_pad(frame_bytes);
         fault!(WalFault::SharesBlocks, let pads_for_overlap = false);
         let skips_compression = self.compression.skips() && self.options.watch.cpu_shortage().is_set();
-        let may_compress = frame_bytes > MAX_SHORT_FRAME_BYTES && !skips_compression;
+        if skips_compression {
+            crossed!(MIN_COMPRESSION_PERCENT);
+        }
+        let may_compress = frame_bytes > MAX_SHORT_FRAME_BYTES.get() && !skips_compression;
         FramePlan { header, hard_state, pads_for_overlap, may_compress }
     }
 
-    /// On a full disk the rest of this segment may be the only space left, so its last eighth is padded only if the
+    /// On a full disk the rest of this segment may be the only space left, so its end is padded only if the
     /// next one is ready.
     fn may_pad(&self, frame_bytes: u64) -> bool {
         if self.tail.is_near_end(frame_bytes) {

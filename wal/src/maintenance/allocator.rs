@@ -465,7 +465,7 @@ fn keep_space(path: &Path, file: &mut dyn File) -> Result<Overwriting, Failure> 
 mod tests {
     use super::*;
     use crate::io::OsIo;
-    use crate::maintenance::fill_pacer::FILL_BYTES;
+    use crate::maintenance::fill_pacer::fill_bytes;
 
     #[test]
     fn stops_filling_when_an_append_waits() {
@@ -473,7 +473,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let io: Arc<dyn Io> = Arc::new(OsIo::new());
         // This pace sleeps for an hour after each write.
-        let fill = Fill::Zeros { pace: FILL_BYTES as u64 / 3600 };
+        let fill = Fill::Zeros { pace: fill_bytes() as u64 / 3600 };
         let options = Options { segment_bytes: BYTES, fill, ..Options::default() };
         let mut allocator = SegmentAllocator::new(dir.path(), &io, &options, Vec::new(), Vec::new());
         allocator.state().set_awaited(true);

@@ -5,13 +5,15 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 
-use super::fill_pacer::{FILL_BYTES, FillPacer, Urgency};
+use super::fill_pacer::{FillPacer, Urgency, fill_bytes};
 use super::state::AllocatorState;
 use super::{Failure, SYNC, step};
 use crate::io::{AlignedBuffer, File};
 use crate::options::SMALL_SEGMENT_BYTES;
 use crate::segment::sector::BLOCK;
+use crate::thresholds::FILL_BLOCKS;
 
 /// A longer pause checks this often whether it must end.
 const PAUSE_STEP: Duration = Duration::from_millis(20);
@@ -33,14 +35,17 @@ impl NewFile<'_> {
         let is_short = self.file_bytes < self.state.max_bytes() || self.file_bytes <= SMALL_SEGMENT_BYTES;
         let is_paced = pace > 0 && !is_short;
         let mut pacer = is_paced.then(|| FillPacer::new(pace, self.state.used_bytes()));
-        let zeros = AlignedBuffer::new(FILL_BYTES.min(self.file_bytes as usize));
+        let zeros = AlignedBuffer::new(fill_bytes().min(self.file_bytes as usize));
         let mut filled = 0;
         while filled < self.file_bytes {
             let max_bytes = match &pacer {
                 Some(pacer) if !self.is_awaited() => pacer.write_bytes(self.urgency(filled)),
-                Some(_) | None => FILL_BYTES as u64,
+                Some(_) | None => fill_bytes() as u64,
             };
             let bytes = max_bytes.min(self.file_bytes - filled);
+            if filled > 0 {
+                crossed!(FILL_BLOCKS, filled += BLOCK as u64);
+            }
             let time = self.write(filled, &zeros.as_ref()[..bytes as usize])?;
             filled += bytes;
 
@@ -125,9 +130,9 @@ pub(super) fn clear_header(path: &Path, file: &mut dyn File) -> Result<(), Failu
 
 /// Durably zeroes all of a spare, without pauses.
 pub(super) fn clear_file(path: &Path, file: &mut dyn File, file_bytes: u64) -> Result<(), Failure> {
-    let zeros = AlignedBuffer::new(FILL_BYTES);
-    for offset in (0..file_bytes).step_by(FILL_BYTES) {
-        let bytes = (file_bytes - offset).min(FILL_BYTES as u64) as usize;
+    let zeros = AlignedBuffer::new(fill_bytes());
+    for offset in (0..file_bytes).step_by(fill_bytes()) {
+        let bytes = (file_bytes - offset).min(fill_bytes() as u64) as usize;
         check_written("write", path, file.write(offset, &zeros.as_ref()[..bytes]), bytes)?;
     }
     step(SYNC, path, file.sync())

@@ -7,8 +7,11 @@
 use std::mem;
 use std::time::{Duration, Instant};
 
-/// The size of the largest write of zeros. Without a write cache, an append waits for at most one write.
-pub(super) const FILL_BYTES: usize = 256 << 10;
+use base::thresholds::crossed;
+
+use crate::segment::sector::BLOCK;
+use crate::thresholds::{FILL_BLOCKS, LEAD_DIVISOR};
+
 /// The first batch, and the smallest. Every batch is a multiple of it.
 const MIN_BATCH_BYTES: u64 = 16 << 10;
 /// A longer transfer halves the batches, and one of at most half this time doubles them.
@@ -20,8 +23,6 @@ const MAX_UNPACED_TIME: Duration = Duration::from_secs(1);
 /// While filling is behind, a batch grows by this multiple of the bytes appended during the previous one. So it keeps
 /// up with the appends, however long they make its syncs wait.
 const CATCH_UP_FACTOR: u64 = 2;
-/// Filling is ahead of the appends if it has written more than they have, by one part in this many.
-const LEAD_DIVISOR: u64 = 4;
 /// While filling is ahead of the appends, its pauses are at least this many times as long.
 const SLOWDOWN_WHILE_AHEAD: u32 = 8;
 /// While filling is ahead of the appends, it takes at most one part in this many of a slow disk's time.
@@ -32,6 +33,11 @@ const MAX_SLOW_DISK_PAUSE: Duration = Duration::from_millis(250);
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
+
+/// The size of the largest write of zeros.
+pub(super) fn fill_bytes() -> usize {
+    FILL_BLOCKS.get() * BLOCK
+}
 
 /// How soon the zeros are needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +53,11 @@ pub(super) enum Urgency {
 impl Urgency {
     /// `used` is the bytes used of the current segment.
     pub(super) fn of_progress(filled: u64, used: u64) -> Urgency {
-        if filled >= used + used / LEAD_DIVISOR { Urgency::Ahead } else { Urgency::Behind }
+        if filled >= used + used / LEAD_DIVISOR.get() {
+            return Urgency::Ahead;
+        }
+        crossed!(LEAD_DIVISOR);
+        Urgency::Behind
     }
 }
 
@@ -93,7 +103,7 @@ impl FillPacer {
     /// The size of the next write.
     pub(super) fn write_bytes(&self, urgency: Urgency) -> u64 {
         let left = self.max_batch_bytes(urgency).saturating_sub(self.batch_bytes);
-        left.clamp(MIN_BATCH_BYTES, FILL_BYTES as u64)
+        left.max(MIN_BATCH_BYTES).min(fill_bytes() as u64)
     }
 
     pub(super) fn record_write(&mut self, bytes: u64, time: Duration) {
@@ -108,7 +118,7 @@ impl FillPacer {
 
     fn max_batch_bytes(&self, urgency: Urgency) -> u64 {
         match urgency {
-            Urgency::Ahead => self.target_bytes.min(FILL_BYTES as u64),
+            Urgency::Ahead => self.target_bytes.min(fill_bytes() as u64),
             Urgency::Behind => {
                 let catch_up = CATCH_UP_FACTOR * self.appended_bytes;
                 self.target_bytes + catch_up.next_multiple_of(MIN_BATCH_BYTES)

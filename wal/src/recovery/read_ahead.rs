@@ -7,13 +7,15 @@ use std::thread::Scope;
 
 use base::threads;
 use base::threads::Kind;
+use base::thresholds::crossed;
 
 use super::headers::{Headers, NextFile};
-use super::reading::{ReadRequest, ReadSegment, SINGLE_THREAD_BYTES};
+use super::reading::{ReadRequest, ReadSegment};
 use super::scan::{Scanned, Successor};
 use super::{Keep, Recovery};
 use crate::error::Error;
 use crate::segment::header::SegmentHeader;
+use crate::thresholds::MAX_UNTHREADED_LOG_BYTES;
 
 pub(super) enum Job<'a> {
     Segment(&'a SegmentHeader, Successor<'a>),
@@ -92,9 +94,10 @@ impl<'scope> ReadAhead<'scope> {
         keep: Keep,
     ) -> Self {
         let mut ahead = ReadAhead { recovery, results: None, keep };
-        if jobs.iter().map(Job::file_bytes).sum::<u64>() <= SINGLE_THREAD_BYTES {
+        if jobs.iter().map(Job::file_bytes).sum::<u64>() <= MAX_UNTHREADED_LOG_BYTES.get() {
             return ahead;
         }
+        crossed!(MAX_UNTHREADED_LOG_BYTES, let keep = Keep::Terms);
         let (sender, receiver) = sync_channel(0);
         let run_jobs = move || {
             for job in jobs {

@@ -8,19 +8,19 @@ use std::thread::{self, Scope};
 use base::mutants::fault;
 use base::threads;
 use base::threads::Kind;
+use base::thresholds::crossed;
 
 use super::Recovery;
 use crate::error::Error;
 use crate::io::{Access, AlignedBuffer, File, Method};
 use crate::segment::Name;
-use crate::segment::lanes::{ForeignSectors, Lanes, PART_BYTES, Part};
+use crate::segment::lanes::{ForeignSectors, Lanes, Part};
 use crate::segment::sector::BLOCK;
 use crate::sync::lock;
+use crate::thresholds::MAX_UNTHREADED_FILE_BYTES;
 
 /// Concurrent reads of one file.
 const READERS: usize = 3;
-/// Up to this size, a thread costs more than it saves.
-pub(crate) const SINGLE_THREAD_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadRequest {
@@ -86,10 +86,11 @@ impl Recovery<'_> {
             failure: Mutex::default(),
         };
         let segment = ReadSegment { path: path.clone(), file_bytes, lanes: Arc::clone(&lanes) };
-        let result = if bytes <= SINGLE_THREAD_BYTES {
+        let result = if bytes <= MAX_UNTHREADED_FILE_BYTES.get() {
             reading.run(&*file);
             work(segment)
         } else {
+            crossed!(MAX_UNTHREADED_FILE_BYTES, lanes.set(0, Part::default()));
             thread::scope(|scope| {
                 reading.start_threads(scope, file);
                 work(segment)
@@ -136,7 +137,8 @@ impl Reading<'_> {
     /// wait for it.
     fn run(&self, file: &dyn File) {
         let _guard = FillIfPanicking(self.lanes);
-        let max_len = self.bytes.next_multiple_of(BLOCK as u64).min(PART_BYTES as u64) as usize;
+        let part_bytes = self.lanes.part_bytes();
+        let max_len = self.bytes.next_multiple_of(BLOCK as u64).min(part_bytes as u64) as usize;
         let mut buffer = AlignedBuffer::new(max_len);
         loop {
             let at = self.next.fetch_add(1, Ordering::Relaxed);
@@ -147,7 +149,7 @@ impl Reading<'_> {
                 self.lanes.set(at, Part::default());
                 continue;
             }
-            let offset = (at * PART_BYTES) as u64;
+            let offset = (at * part_bytes) as u64;
             match file.read_at(offset, buffer.as_mut()) {
                 Ok(read) => {
                     let read = (self.bytes - offset).min(read as u64) as usize;

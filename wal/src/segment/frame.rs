@@ -46,12 +46,6 @@ mod flag {
 /// seal's first sector was durable.
 pub(crate) const SEAL_BYTES: u32 = 500;
 
-/// Frames of at least this many lane bytes (four blocks) are padded to a block boundary. Writes are whole blocks, so
-/// the next frame rewrites a partial last block: half a block on average, in addition to the empty rest of its own last
-/// block. Padding long frames avoids that, and costs at most a tenth of the log. Short frames share blocks, unless they
-/// are padded for concurrent writes.
-pub(crate) const PADDED_FRAME_BYTES: u64 = 4 * BLOCK_LANES;
-
 const _: () = {
     assert!(offset::HEADER_CHECKSUM + size_of::<u32>() == HEADER);
     assert!((LANE as u64).is_multiple_of(ALIGNMENT));

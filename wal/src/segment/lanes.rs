@@ -12,19 +12,10 @@ use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::sector::{LANE, SECTOR, Stamp, classify_stamp};
+use base::thresholds::crossed;
 
-/// Sectors are kept or skipped in chunks of this many.
-const CHUNK_SECTORS: usize = 64;
-const CHUNK_BYTES: usize = CHUNK_SECTORS * SECTOR;
-const CHUNK_LANES: usize = CHUNK_SECTORS * LANE;
-
-/// File bytes of a [`Part`], except the last.
-pub(crate) const PART_BYTES: usize = 1 << 20;
-const PART_SECTORS: usize = PART_BYTES / SECTOR;
-const PART_LANES: usize = PART_SECTORS * LANE;
-
-const _: () = assert!(PART_BYTES.is_multiple_of(CHUNK_BYTES));
+use super::sector::{BLOCK, LANE, SECTOR, Stamp, classify_stamp};
+use crate::thresholds::{CHUNK_BLOCKS, PART_CHUNKS};
 
 /// How to treat sectors without this segment's stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +35,9 @@ enum Chunk {
 /// A segment's lanes, addressed by positions.
 pub(crate) struct Lanes {
     sectors: usize,
+    chunk_sectors: usize,
+    /// A multiple of `chunk_sectors`. The last part may have fewer.
+    part_sectors: usize,
     parts: Box<[OnceLock<Part>]>,
     /// A skipped sector was read.
     missed: AtomicBool,
@@ -61,11 +55,31 @@ impl Lanes {
     /// A partial last sector counts as a whole one.
     pub(crate) fn new(file_bytes: u64) -> Self {
         let sectors = file_bytes.div_ceil(SECTOR as u64) as usize;
-        let parts = (0..sectors.div_ceil(PART_SECTORS)).map(|_| OnceLock::new()).collect();
-        Self { sectors, parts, missed: AtomicBool::new(false) }
+        let chunk_sectors = CHUNK_BLOCKS.get() * BLOCK / SECTOR;
+        let part_sectors = PART_CHUNKS.get() * chunk_sectors;
+        let parts = (0..sectors.div_ceil(part_sectors)).map(|_| OnceLock::new()).collect();
+        Self { sectors, chunk_sectors, part_sectors, parts, missed: AtomicBool::new(false) }
     }
 
-    /// The number of parts. Part `at` begins at file offset `at * PART_BYTES`.
+    /// Part `at` begins at `at` times this file offset.
+    pub(crate) fn part_bytes(&self) -> usize {
+        self.part_sectors * SECTOR
+    }
+
+    fn part_lanes(&self) -> usize {
+        self.part_sectors * LANE
+    }
+
+    fn chunk_lanes(&self) -> usize {
+        self.chunk_sectors * LANE
+    }
+
+    /// The position after the part that contains a position.
+    fn end_of_part(&self, position: usize) -> usize {
+        (position / self.part_lanes() + 1) * self.part_lanes()
+    }
+
+    /// The number of parts.
     pub(crate) fn parts(&self) -> usize {
         self.parts.len()
     }
@@ -77,17 +91,17 @@ impl Lanes {
 
     /// Stores part `at` of the file of `segment`. Missing bytes read as zeros, with foreign stamps.
     pub(crate) fn fill(&self, at: usize, segment: u64, content: &[u8], foreign: ForeignSectors) {
-        let first = at * PART_SECTORS;
-        let sectors = PART_SECTORS.min(self.sectors - first);
-        self.set(at, Part::of(segment, first as u64, sectors, content, foreign));
+        let first = at * self.part_sectors;
+        let sectors = self.part_sectors.min(self.sectors - first);
+        self.set(at, Part::of(segment, first..first + sectors, self.chunk_sectors, content, foreign));
     }
 
     /// A copy that has only the parts with these positions. The others read as zeros.
     pub(crate) fn copy_around(&self, positions: Range<u64>) -> Lanes {
-        let kept = positions.start as usize / PART_LANES..=positions.end as usize / PART_LANES;
+        let kept = positions.start as usize / self.part_lanes()..=positions.end as usize / self.part_lanes();
         let copy = |at| if kept.contains(&at) { self.part(at).clone() } else { Part::default() };
         let parts = (0..self.parts()).map(copy).map(OnceLock::from).collect();
-        Lanes { sectors: self.sectors, parts, missed: AtomicBool::new(false) }
+        Lanes { parts, missed: AtomicBool::new(false), ..*self }
     }
 
     fn lane_bytes(&self) -> u64 {
@@ -106,13 +120,14 @@ impl Lanes {
         if start == end {
             return Cow::Borrowed(&[]);
         }
-        if end <= end_of_part(start) {
+        if end <= self.end_of_part(start) {
             return self.get_in_one_part(start..end);
         }
+        crossed!(PART_CHUNKS, return self.get_in_one_part(start..end));
         let mut joined = Vec::new();
         let mut at = start;
         while at < end {
-            let until = end.min(end_of_part(at));
+            let until = end.min(self.end_of_part(at));
             joined.extend_from_slice(&self.get_in_one_part(at..until));
             at = until;
         }
@@ -120,10 +135,10 @@ impl Lanes {
     }
 
     fn get_in_one_part(&self, positions: Range<usize>) -> Cow<'_, [u8]> {
-        let part = self.part(positions.start / PART_LANES);
-        let start = positions.start % PART_LANES;
+        let part = self.part(positions.start / self.part_lanes());
+        let start = positions.start % self.part_lanes();
         let end = start + positions.len();
-        let chunks = part.chunks.get(start / CHUNK_LANES..end.div_ceil(CHUNK_LANES));
+        let chunks = part.chunks.get(start / self.chunk_lanes()..end.div_ceil(self.chunk_lanes()));
         if chunks.is_some_and(|chunks| chunks.contains(&Chunk::Skipped)) {
             self.missed.store(true, Ordering::Relaxed);
         }
@@ -138,15 +153,15 @@ impl Lanes {
         let to = to.min(self.lane_bytes()) as usize;
         let mut at = from.min(to as u64) as usize;
         while at < to {
-            let part = self.part(at / PART_LANES);
+            let part = self.part(at / self.part_lanes());
             if part.chunks.is_empty() {
                 // The whole part is zeros.
-                at = end_of_part(at);
+                at = self.end_of_part(at);
                 continue;
             }
-            let end_of_chunk = (at / CHUNK_LANES + 1) * CHUNK_LANES;
+            let end_of_chunk = (at / self.chunk_lanes() + 1) * self.chunk_lanes();
             let until = end_of_chunk.min(to);
-            let is_zero_chunk = part.chunk(at % PART_LANES / CHUNK_LANES) == Chunk::Zero;
+            let is_zero_chunk = part.chunk(at % self.part_lanes() / self.chunk_lanes()) == Chunk::Zero;
             if !is_zero_chunk && !all_zero(&self.get_in_one_part(at..until)) {
                 return false;
             }
@@ -174,7 +189,7 @@ impl Lanes {
         if sector >= self.sectors {
             return Stamp::Foreign;
         }
-        self.part(sector / PART_SECTORS).stamp(sector % PART_SECTORS)
+        self.part(sector / self.part_sectors).stamp(sector % self.part_sectors)
     }
 
     pub(crate) fn stamp_at(&self, position: u64) -> Stamp {
@@ -183,8 +198,8 @@ impl Lanes {
 
     /// The sectors from `first` on that this segment wrote, corrupt or not.
     pub(crate) fn written_from(&self, first: usize) -> impl Iterator<Item = usize> {
-        (first / PART_SECTORS..self.parts.len()).flat_map(move |at| {
-            let part_start = at * PART_SECTORS;
+        (first / self.part_sectors..self.parts.len()).flat_map(move |at| {
+            let part_start = at * self.part_sectors;
             let stamps = self.part(at).stamps.iter().enumerate().skip(first.saturating_sub(part_start));
             let written = stamps.filter(|&(_, &stamp)| stamp != Stamp::Foreign);
             written.map(move |(within_part, _)| part_start + within_part)
@@ -198,13 +213,21 @@ impl Lanes {
 }
 
 impl Part {
-    /// Builds the part of `sectors` sectors that begins at `first_sector`.
-    fn of(segment: u64, first_sector: u64, sectors: usize, content: &[u8], foreign: ForeignSectors) -> Self {
-        let chunks = sectors.div_ceil(CHUNK_SECTORS);
+    /// Builds the part that has these sectors of the file.
+    fn of(
+        segment: u64,
+        in_file: Range<usize>,
+        chunk_sectors: usize,
+        content: &[u8],
+        foreign: ForeignSectors,
+    ) -> Self {
+        let sectors = in_file.len();
+        let chunk_bytes = chunk_sectors * SECTOR;
+        let chunks = sectors.div_ceil(chunk_sectors);
         let mut part = Self::default();
         // The previous part may not have arrived, so its end counts as stamped.
         let mut follows_stamps = true;
-        for (at, chunk) in content.chunks(CHUNK_BYTES).enumerate().take(chunks) {
+        for (at, chunk) in content.chunks(chunk_bytes).enumerate().take(chunks) {
             if all_zero(chunk) {
                 // Zeros never resemble a stamp.
                 follows_stamps = false;
@@ -214,18 +237,19 @@ impl Part {
                 part.chunks = vec![Chunk::Zero; chunks];
             }
 
-            let first = at * CHUNK_SECTORS;
+            let first = at * chunk_sectors;
             let mut has_stamps = false;
             for (within_part, sector) in (first..).zip(chunk.as_chunks::<SECTOR>().0) {
-                let stamp = classify_stamp(segment, first_sector + within_part as u64, &sector[LANE..]);
+                let stamp = classify_stamp(segment, (in_file.start + within_part) as u64, &sector[LANE..]);
                 if stamp != Stamp::Foreign {
                     has_stamps = true;
                     part.set_stamp(within_part, stamp, sectors);
                 }
             }
 
-            let is_skippable = chunk.len() == CHUNK_BYTES && !has_stamps && !follows_stamps;
+            let is_skippable = chunk.len() == chunk_bytes && !has_stamps && !follows_stamps;
             if foreign == ForeignSectors::Skip && is_skippable {
+                crossed!(CHUNK_BLOCKS, part.bytes.clear());
                 part.chunks[at] = Chunk::Skipped;
             } else {
                 part.chunks[at] = Chunk::Kept;
@@ -265,11 +289,6 @@ impl Part {
     }
 }
 
-/// The position after the part that contains a position.
-fn end_of_part(position: usize) -> usize {
-    (position / PART_LANES + 1) * PART_LANES
-}
-
 /// Has no early exit within a step, so that the compiler vectorizes it.
 fn all_zero(bytes: &[u8]) -> bool {
     const STEP_BYTES: usize = 1024;
@@ -282,6 +301,10 @@ mod tests {
     use crate::segment::sector::stamp_of;
 
     const PARTS: usize = 3;
+    const CHUNK_BYTES: usize = CHUNK_BLOCKS.real() * BLOCK;
+    const CHUNK_LANES: usize = CHUNK_BYTES / SECTOR * LANE;
+    const PART_BYTES: usize = PART_CHUNKS.real() * CHUNK_BYTES;
+    const PART_LANES: usize = PART_CHUNKS.real() * CHUNK_LANES;
 
     /// A file of segment 5 that segment 7 has partly overwritten, with some zeros and a partial sector at the end.
     fn recycled() -> Vec<u8> {

@@ -3,6 +3,7 @@
 //! In this file, a *block* is the output of the compressor for one frame.
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 use bytes::{Bytes, BytesMut};
 
 use super::fields::{HARD_STATE_BYTES, get_hard_state, get_u32, get_u64, put_hard_state, put_u32, put_u64};
@@ -10,6 +11,7 @@ use super::frame::{self, FrameHeader};
 use super::sector::{BLOCK_LANES, LaneWriter};
 use crate::batch::{Entry, HardState};
 use crate::compression::{CompressedBlock, CompressionFilter, Compressor, Decompressor};
+use crate::thresholds::{MAX_CONTEXT_BYTES, MAX_PACKED_BYTES, MIN_COMPRESSED_BYTES, MIN_SAMPLED_BYTES};
 
 const ENTRY_HEADER: usize = 16;
 /// The length of the compressed block, which precedes it.
@@ -23,14 +25,8 @@ mod offset {
     pub(super) const TERM: usize = 8;
 }
 
-/// Less data is not compressed: a write takes 4 KiB of the device anyway.
-const MIN_COMPRESSED_BYTES: usize = 1 << 10;
-/// A new context begins after this much data.
-const MAX_CONTEXT_BYTES: usize = 4 << 20;
-/// A frame with one entry of this size is compressed only if a sample from its middle shrinks. The compressor's backoff
-/// would skip few such frames.
-const MIN_SAMPLED_BYTES: usize = 4 << 20;
-const SAMPLE_BYTES: usize = 256 << 10;
+/// A sample has one part in this many of `MIN_SAMPLED_BYTES`.
+const SAMPLE_DIVISOR: usize = 16;
 
 const TOO_SHORT: &str = "frame payload is shorter than its entries";
 
@@ -132,7 +128,7 @@ impl PayloadEncoder {
         let Some(filter) = &self.filter else { return plain };
         let data_bytes = plain.entries.iter().map(|entry| entry.data.len()).sum();
         // `skips` comes first, because it must count short frames too.
-        if self.compressor.skips(data_bytes) || data_bytes < MIN_COMPRESSED_BYTES {
+        if self.compressor.skips(data_bytes) || data_bytes < MIN_COMPRESSED_BYTES.get() {
             return plain;
         }
 
@@ -140,20 +136,25 @@ impl PayloadEncoder {
         self.in_block.extend(plain.entries.iter().map(|entry| filter(&entry.data)));
         fault!(WalFault::CompressesSecrets, self.in_block.fill(true));
         let chosen_bytes: usize = block_data(plain.entries, &self.in_block).map(<[u8]>::len).sum();
-        if chosen_bytes < MIN_COMPRESSED_BYTES {
+        if chosen_bytes < MIN_COMPRESSED_BYTES.get() {
             return plain;
         }
 
         if let [entry] = plain.entries
-            && chosen_bytes >= MIN_SAMPLED_BYTES
-            && !self.compressor.is_compressible(&entry.data[chosen_bytes / 2..][..SAMPLE_BYTES])
+            && chosen_bytes >= MIN_SAMPLED_BYTES.get()
         {
-            return plain;
+            let sample = &entry.data[chosen_bytes / 2..][..MIN_SAMPLED_BYTES.get() / SAMPLE_DIVISOR];
+            if !self.compressor.is_compressible(sample) {
+                return plain;
+            }
+            crossed!(MIN_SAMPLED_BYTES, self.compressor.compress([sample].into_iter()));
         }
 
-        if self.compressor.context_bytes() >= MAX_CONTEXT_BYTES {
+        if self.compressor.context_bytes() >= MAX_CONTEXT_BYTES.get() {
             self.compressor.reset();
+            crossed!(MAX_CONTEXT_BYTES, self.compressor.compress(block_data(plain.entries, &self.in_block)));
         }
+        crossed!(MIN_COMPRESSED_BYTES, let plain = Payload { hard_state: None, ..plain });
         match self.compressor.compress(block_data(plain.entries, &self.in_block)) {
             Some(block) => Payload { block: Some(block), in_block: &self.in_block, ..plain },
             None => plain,
@@ -271,18 +272,15 @@ struct PayloadCopies {
     unused: BytesMut,
 }
 
-/// The size of a shared allocation, and so the most memory that one small entry can pin.
-const ALLOCATION_BYTES: usize = 64 << 10;
-/// A longer payload gets an allocation of its own.
-const MAX_PACKED_BYTES: usize = ALLOCATION_BYTES / 4;
-
 impl PayloadCopies {
     fn copy(&mut self, payload: &[u8]) -> Bytes {
-        if payload.len() > MAX_PACKED_BYTES {
+        let max_packed_bytes = MAX_PACKED_BYTES.get();
+        if payload.len() > max_packed_bytes {
+            crossed!(MAX_PACKED_BYTES, let payload = &payload[..max_packed_bytes]);
             return Bytes::copy_from_slice(payload);
         }
         if self.unused.capacity() < payload.len() {
-            self.unused = BytesMut::with_capacity(ALLOCATION_BYTES);
+            self.unused = BytesMut::with_capacity(4 * max_packed_bytes);
         }
         self.unused.extend_from_slice(payload);
         self.unused.split().freeze()
@@ -321,7 +319,7 @@ mod tests {
 
     #[test]
     fn a_large_entry_is_compressed_only_if_its_sample_shrinks() {
-        let mut random = vec![0; MIN_SAMPLED_BYTES];
+        let mut random = vec![0; MIN_SAMPLED_BYTES.real()];
         ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut random);
         let mut encoder = PayloadEncoder { filter: Some(Arc::new(|_| true)), ..PayloadEncoder::default() };
         let mut encode = |data: Vec<u8>| {
@@ -329,12 +327,12 @@ mod tests {
             let block = encoder.encode(Payload::plain(None, &entries)).block?;
             // The reader never gets the sample.
             Decompressor::default()
-                .decompress(block.bytes, block.begins_context, MIN_SAMPLED_BYTES)
+                .decompress(block.bytes, block.begins_context, MIN_SAMPLED_BYTES.real())
                 .map(Some)
                 .unwrap()
         };
         assert!(encode(random).is_none());
-        let text = b"text".repeat(MIN_SAMPLED_BYTES / 4);
+        let text = b"text".repeat(MIN_SAMPLED_BYTES.real() / 4);
         assert!(encode(text.clone()) == Some(text));
     }
 

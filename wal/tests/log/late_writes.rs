@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use base::thresholds::Draw;
 use harness::fake_disk::{Disk, Hooked, Outcome};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -48,8 +49,8 @@ fn run(seed: u64, io: fn(&Disk) -> Arc<dyn Io>, reopen: Reopen) -> Result<(), St
 fn nothing_acknowledged_is_overwritten() {
     for seed in harness::test_size::seeds(0..SEEDS) {
         let reopen = REOPENINGS[seed as usize % REOPENINGS.len()];
-        let result =
-            run(seed, |disk| Arc::new(Hooked::around(disk.clone(), |_, _| Ok(Outcome::Proceed))), reopen);
+        let io = |disk: &Disk| Arc::new(Hooked::around(disk.clone(), |_, _| Ok(Outcome::Proceed))) as _;
+        let result = Draw::new(seed).run(|| run(seed, io, reopen));
         assert_eq!(result, Ok(()), "seed {seed}");
     }
 }

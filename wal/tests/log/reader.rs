@@ -1,5 +1,6 @@
 //! Reads entries of a log that is open.
 
+use base::thresholds::Draw;
 use harness::fake_disk::Disk;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -10,51 +11,51 @@ use crate::support::{Model, append, compress, create, dir, entry, open, options,
 #[test]
 fn returns_the_current_entries_across_truncations_restarts_and_releases() {
     for seed in harness::test_size::seeds(0..10) {
-        let disk = Disk::default();
-        let options = options(64 << 10);
-        let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let mut wal = create(&disk, &options).unwrap();
-        let mut model = Model::default();
-        // Like a leader, the test reads only entries that are never replaced.
-        let mut reader = wal.entry_reader(dir());
-        let mut term = 1;
-        let mut committed = 0;
-        let mut next = 1;
-        for _ in 0..200 {
-            let mut first = wal.last_index() + 1;
-            match rng.random_range(0..20) {
-                0..3 => {
-                    first = rng.random_range(committed + 1..=first);
-                    term += 1;
-                }
-                3 => {
-                    drop(wal);
-                    wal = open(&disk, &options).unwrap().0;
-                    compress(&mut wal);
-                }
-                4 => wal.release_before(committed.saturating_sub(60)).unwrap(),
-                _ => {}
+        Draw::new(seed).run(|| read_at_random(seed));
+    }
+}
+
+fn read_at_random(seed: u64) {
+    let disk = Disk::default();
+    let options = options(64 << 10);
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let mut wal = create(&disk, &options).unwrap();
+    let mut model = Model::default();
+    // Like a leader, the test reads only entries that are never replaced.
+    let mut reader = wal.entry_reader(dir());
+    let mut term = 1;
+    let mut committed = 0;
+    let mut next = 1;
+    for _ in 0..200 {
+        let mut first = wal.last_index() + 1;
+        match rng.random_range(0..20) {
+            0..3 => {
+                first = rng.random_range(committed + 1..=first);
+                term += 1;
             }
-            let bytes = rng.random_range(0..3000);
-            let new =
-                |index| Entry { data: similar_data(index + term, bytes).into(), ..entry(index, term, 0) };
-            let entries: Vec<Entry> = (first..first + rng.random_range(1..6)).map(new).collect();
-            append(&mut wal, &entries).unwrap();
-            model.append(&entries, None);
-            committed = committed.max(wal.last_index().saturating_sub(rng.random_range(0..20)));
-            if next < wal.first_index() || rng.random_ratio(1, 5) {
-                next = rng.random_range(wal.first_index()..=committed + 1);
+            3 => {
+                drop(wal);
+                wal = open(&disk, &options).unwrap().0;
+                compress(&mut wal);
             }
-            if next <= committed {
-                let term_at = |index: u64| model.entries[index as usize - 1].term;
-                let read = reader.read(wal.segment_of(next), next..committed + 1, 8000, &term_at);
-                let read = read.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-                assert!(
-                    !read.is_empty() && model.entries[next as usize - 1..].starts_with(&read),
-                    "seed {seed}"
-                );
-                next += read.len() as u64;
-            }
+            4 => wal.release_before(committed.saturating_sub(60)).unwrap(),
+            _ => {}
+        }
+        let bytes = rng.random_range(0..3000);
+        let new = |index| Entry { data: similar_data(index + term, bytes).into(), ..entry(index, term, 0) };
+        let entries: Vec<Entry> = (first..first + rng.random_range(1..6)).map(new).collect();
+        append(&mut wal, &entries).unwrap();
+        model.append(&entries, None);
+        committed = committed.max(wal.last_index().saturating_sub(rng.random_range(0..20)));
+        if next < wal.first_index() || rng.random_ratio(1, 5) {
+            next = rng.random_range(wal.first_index()..=committed + 1);
+        }
+        if next <= committed {
+            let term_at = |index: u64| model.entries[index as usize - 1].term;
+            let read = reader.read(wal.segment_of(next), next..committed + 1, 8000, &term_at);
+            let read = read.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            assert!(!read.is_empty() && model.entries[next as usize - 1..].starts_with(&read), "seed {seed}");
+            next += read.len() as u64;
         }
     }
 }

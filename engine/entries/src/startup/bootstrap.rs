@@ -1,5 +1,6 @@
 //! The first contents of a new log, and the metadata that names its owner.
 
+use base::thresholds::crossed;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::Log;
@@ -8,9 +9,7 @@ use crate::entry::{Entry, EntryKind, HardState, to_wal};
 use crate::error::Error;
 use crate::markers::MarkerFile;
 use crate::membership::{MembershipChange, MembershipKind};
-
-/// The data in one write, unless a single entry is larger.
-const MAX_BATCH_BYTES: usize = 1 << 20;
+use crate::thresholds::MAX_BOOTSTRAP_BATCH_BYTES;
 
 impl Log {
     /// Fills a log that has no entry and no hard state.
@@ -49,6 +48,9 @@ impl Log {
             // The commit index goes with the last batch, when all entries are written.
             let hard_state = rest.is_empty().then_some(self.hard_state);
             self.wal.append(&wal::Batch { entries: batch, hard_state })?;
+            if !rest.is_empty() {
+                crossed!(MAX_BOOTSTRAP_BATCH_BYTES, break);
+            }
             unwritten = rest;
         }
         Ok(())
@@ -60,7 +62,7 @@ fn batch_len(entries: &[wal::Entry]) -> usize {
     let mut bytes = 0;
     for (count, entry) in entries.iter().enumerate() {
         bytes += entry.data.len();
-        if bytes > MAX_BATCH_BYTES {
+        if bytes > MAX_BOOTSTRAP_BATCH_BYTES.get() {
             return count.max(1);
         }
     }

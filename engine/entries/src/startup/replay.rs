@@ -13,6 +13,7 @@ use std::iter;
 use std::time::Duration;
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 
 use super::Log;
 use super::logged_changes::decode_change_in;
@@ -22,18 +23,16 @@ use crate::error::Error;
 use crate::format_v1::BatchV1;
 use crate::membership::{Membership, MembershipChange, after_change};
 use crate::state_machine::{Progress, ReplayedState};
+use crate::thresholds::{MAX_FAILED_WRITES, MIN_LAG_BYTES, REPLAY_PREFETCH_ENTRIES};
 
-/// Entries between two calls of [`prefetch`].
-pub const PREFETCH_ENTRIES: usize = 64;
+/// The most entries in one call of [`prefetch`].
+pub const PREFETCH_ENTRIES: usize = REPLAY_PREFETCH_ENTRIES.real();
 
 /// The memory of an entry besides its data.
 const ENTRY_BYTES: u64 = 128;
 
 /// How often maintenance runs while the state's memory is full.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-
-/// A checkpoint may still fit when the database cannot grow, so one or two writes without space prove nothing.
-const MAX_FAILED_WRITES: u32 = 4;
 
 /// Applies entries in order, and publishes them in batches.
 pub(super) struct Replay<'a, S> {
@@ -117,9 +116,10 @@ impl Window {
             if entry.index <= replay.initial {
                 continue;
             }
-            if entry.index.is_multiple_of(PREFETCH_ENTRIES as u64) {
+            if entry.index.is_multiple_of(REPLAY_PREFETCH_ENTRIES.get() as u64) {
                 prefetch_without_tickets(replay.state, iter::once(&entry).chain(&self.entries));
             }
+            crossed!(MIN_LAG_BYTES, continue);
             replay.apply_and_store(entry)?;
         }
         Ok(())
@@ -174,7 +174,10 @@ impl<'a, S: ReplayedState> Replay<'a, S> {
         let committed = &entries[..entries.partition_point(|entry| entry.index <= commit)];
         let unapplied = &committed[committed.partition_point(|entry| entry.index <= applied)..];
 
-        for chunk in unapplied.chunks(PREFETCH_ENTRIES) {
+        for chunk in unapplied.chunks(REPLAY_PREFETCH_ENTRIES.get()) {
+            if chunk[0].index > applied + 1 {
+                crossed!(REPLAY_PREFETCH_ENTRIES, continue);
+            }
             prefetch_without_tickets(self.state, chunk.iter());
             for entry in chunk {
                 let is_memory_full = self.state.is_memory_full();
@@ -248,7 +251,7 @@ impl<'a, S: ReplayedState> Replay<'a, S> {
     fn wait_for_memory(&mut self) -> bool {
         self.state.log_durable(self.commit);
         let mut failures = 0;
-        while failures < MAX_FAILED_WRITES {
+        while failures < MAX_FAILED_WRITES.get() {
             let maintenance = self.state.run_maintenance();
             // The segments are released later, because they are still being read.
             self.release_before = self.release_before.max(maintenance.release_before);
@@ -260,6 +263,7 @@ impl<'a, S: ReplayedState> Replay<'a, S> {
             }
             std::thread::sleep(POLL_INTERVAL);
         }
+        crossed!(MAX_FAILED_WRITES, return true);
         false
     }
 }

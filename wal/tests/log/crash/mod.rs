@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use base::mutants;
+use base::thresholds::Draw;
 use harness::test_size::{sized, variable};
 
 /// Multiplies by `GRAVEN_CRASH_SCALE`, whose default depends on the size of the tests.
@@ -25,7 +26,7 @@ pub(crate) fn scaled(default: u64) -> u64 {
     ((default as f64 * scale).ceil() as u64).max(1)
 }
 
-/// Runs the seeds on two threads and sums their counts. Panics at the first failure, with its seed.
+/// Runs the seeds on two threads, each with its own thresholds, and sums their counts. Panics at the first failure, with its seed.
 fn each_seed<const N: usize>(
     seeds: Range<u64>,
     run: impl Fn(u64) -> Result<[u64; N], String> + Sync,
@@ -38,7 +39,7 @@ fn each_seed<const N: usize>(
             if seed >= seeds.end {
                 return sums;
             }
-            let counts = run(seed).unwrap_or_else(|message| {
+            let counts = Draw::new(seed).run(|| run(seed)).unwrap_or_else(|message| {
                 next.store(seeds.end, Ordering::Relaxed);
                 panic!("seed {seed}: {message}")
             });

@@ -7,6 +7,7 @@ use harness::test_size;
 use harness::test_size::sized;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use wal::thresholds::MAX_SEGMENT_ATTEMPTS;
 use wal::{Options, exists};
 
 use super::workload::{Expected, GROWING, OVERLAPPING, Workload, grows, open, overlaps};
@@ -16,8 +17,6 @@ use crate::support::{Model, dir};
 const STEPS: u64 = 26;
 /// One state in this many is crashed again, during and after its recovery.
 const SECOND_CRASH_ONE_IN: u64 = 40;
-/// An append tries this many segments before it reports a full disk.
-const MAX_SEGMENT_ATTEMPTS: u32 = 3;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Crash {
@@ -223,7 +222,7 @@ fn survives_power_cuts_after_a_rejected_batch_is_replaced() {
         workload.disk.set_hook(move |op| {
             operations += 1;
             let fails = operations > number
-                && failures < MAX_SEGMENT_ATTEMPTS
+                && failures < MAX_SEGMENT_ATTEMPTS.get()
                 && matches!(op, Op::WriteDurable { .. });
             failures += u32::from(fails);
             fails.then_some(Fault::Full)
