@@ -9,16 +9,18 @@ use std::sync::Arc;
 
 use base::thresholds::crossed;
 
-use crate::batch::{Entry, HardState, Metadata, Position, Terms, TornTail};
+use crate::batch::{Entry, HardState, Metadata, Position};
 use crate::error::Error;
 use crate::io::{Access, Io};
 use crate::reader::EntryReader;
+use crate::recovered::TornTail;
 use crate::recovery::reading::ReadRequest;
 use crate::recovery::scan::{Frame, Successor, valid_frames};
 use crate::recovery::{Keep, RecoveredState, Recovery};
 use crate::segment::Name;
 use crate::segment::lanes::ForeignSectors;
 use crate::segment::sector::offset_of;
+use crate::terms::Terms;
 use crate::thresholds::SUMMARY_READ_BYTES;
 
 /// The contents of a log directory, and the result that recovery would have.

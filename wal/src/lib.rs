@@ -4,7 +4,8 @@
 //! contents, or of async tasks. One thread uses it at a time, but its writes may run on others.
 //!
 //! This page says what the log guarantees, and why. The pages under [`design`] follow the code: the stored format, one
-//! append from the call to the sync, recovery, and the life of a segment file.
+//! append from the call to the sync, recovery, and the life of a segment file. [`thresholds`] lists the sizes that choose
+//! a path through that code.
 //!
 //! # Guarantees
 //!
@@ -169,16 +170,18 @@ mod monitor;
 mod options;
 mod probe;
 mod reader;
+mod recovered;
 mod recovery;
 mod scrub;
 mod segment;
 mod stats;
 mod sync;
 mod tail;
+mod terms;
 pub mod thresholds;
 mod write;
 
-pub use batch::{Batch, Entry, HardState, Metadata, Position, Recovered, TornTail, append_cost};
+pub use batch::{Batch, Entry, HardState, Metadata, Position, append_cost};
 pub use compression::{CompressedBlock, CompressionFilter, Compressor, Decompressor};
 pub use compression_policy::{CompressionPolicy, CpuShortage};
 pub use depth::{DepthPolicy, MAX_WRITES_IN_FLIGHT, Overlap, WriteDepth};
@@ -198,6 +201,7 @@ pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};
 pub use probe::{Probe, ProbeRow, Timing, probe};
 pub use reader::{EntryReader, Follower};
+pub use recovered::{Recovered, TornTail};
 pub use scrub::{Scrub, ScrubProgress};
 pub use stats::{Histogram, NextSegment, Stats};
 pub use write::Write;

@@ -20,6 +20,7 @@
 //! | creating the log | `startup/bootstrap.rs` |
 //! | replay | `startup/replay.rs` |
 //! | whether a log and a state belong together | `consistency.rs` |
+//! | the sizes that choose a path | `thresholds.rs` |
 //! | facts that the next start must know | `markers.rs` |
 //!
 //! This crate is internal. Programs use its items through `graven-replication`, which re-exports them.
@@ -43,8 +44,8 @@ pub use entry::{Entry, EntryKind, HardState, Position};
 pub use error::Error;
 pub use markers::MarkerFile;
 pub use membership::{Membership, MembershipChange, MembershipKind};
-pub use startup::bootstrap::{decode_identity, encode_identity};
 pub use startup::logged_changes::{LoggedChange, decode_change_in};
+pub use startup::metadata::{decode_identity, encode_identity};
 pub use startup::sole_member::{SoleLog, apply_followed};
 pub use startup::{Log, LogOpener};
 pub use state_machine::{

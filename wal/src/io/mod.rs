@@ -9,6 +9,7 @@ mod earlier_writes;
 mod linux;
 mod os;
 mod os_file;
+mod unavailable;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod unix;
 #[expect(unsafe_code, reason = "a memory map; each block has its safety argument")]
@@ -17,19 +18,21 @@ mod unsynced_file;
 #[cfg_attr(feature = "portable", expect(dead_code, reason = "only `RingWriter` is left, which is public"))]
 #[expect(unsafe_code, reason = "the kernel reads buffers by address; each block has its safety argument")]
 mod uring;
+mod write_all;
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
-use std::{fmt, io};
 
 pub use buffer::AlignedBuffer;
 pub use directory::Directory;
 pub use earlier_writes::{EarlierWriters, await_earlier_writes};
 pub use os::OsIo;
-use rustix::io::Errno;
+pub use unavailable::Unavailable;
 #[cfg(target_os = "linux")]
 pub use uring::{RingSync, RingWriter};
+use write_all::write_all;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 use {linux as system, uring as ring};
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
@@ -201,93 +204,4 @@ pub trait AsyncWrite: Send {
     fn has_ended(&mut self) -> bool;
     /// Waits for completion. Returns the buffer, and the result as [`File::write_durable`] would.
     fn finish(self: Box<Self>) -> (AlignedBuffer, io::Result<usize>);
-}
-
-/// The errors by which a process cannot reach a file although the file and its disk are fine.
-///
-/// The process has no free descriptor, or has lost the permission to use an open store's directory. The call that
-/// failed has changed nothing, and may succeed later.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unavailable(Errno);
-
-impl Unavailable {
-    /// `None` for other errors. A lack of permission counts only after
-    /// [`Directory::tolerate_lost_permissions`](super::Directory::tolerate_lost_permissions).
-    pub fn of(error: &io::Error) -> Option<Unavailable> {
-        if let Some(errno @ (Errno::MFILE | Errno::NFILE)) = Errno::from_io_error(error) {
-            return Some(Unavailable(errno));
-        }
-        error.get_ref()?.downcast_ref().copied()
-    }
-
-    /// An error that [`Unavailable::of`] recognizes.
-    fn lost_permission(errno: Errno) -> io::Error {
-        io::Error::new(errno.kind(), Unavailable(errno))
-    }
-
-    /// The kind of the system's error.
-    pub fn kind(self) -> io::ErrorKind {
-        self.0.kind()
-    }
-}
-
-impl fmt::Display for Unavailable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let remedy = match self.0 {
-            Errno::MFILE => {
-                "the process has no free file descriptor; close files, or raise its limit (ulimit -n)"
-            }
-            Errno::NFILE => "the system has no free file descriptor; close files, or raise its limit",
-            _ => "the process has lost its access to the store's directory; make its user the owner of that",
-        };
-        write!(f, "{}: {remedy}", self.0)
-    }
-}
-
-impl std::error::Error for Unavailable {}
-
-/// Continues short writes. A file system that fills up first accepts part of a write, and reports `ENOSPC` only for the
-/// rest.
-///
-/// Calls `write` with the count written so far, until all `bytes` are written or it makes no progress. Returns the
-/// count.
-fn write_all(bytes: usize, mut write: impl FnMut(usize) -> io::Result<usize>) -> io::Result<usize> {
-    let mut written = 0;
-    while written < bytes {
-        match write(written)? {
-            0 => break,
-            more => written += more,
-        }
-    }
-    Ok(written)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Accepts `at_once` bytes a call, and `space` bytes in total.
-    fn write_on(space: usize, at_once: usize, bytes: usize) -> io::Result<usize> {
-        let mut taken = 0;
-        let result = write_all(bytes, |from| {
-            assert_eq!(from, taken, "continues after the written bytes");
-            let more = at_once.min(bytes - from).min(space - taken);
-            taken += more;
-            if more == 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(more) }
-        });
-        assert!(result.is_err() || taken == bytes);
-        result
-    }
-
-    #[test]
-    fn continues_a_short_write_until_an_error() {
-        assert_eq!(write_on(100, 100, 100).unwrap(), 100);
-        assert_eq!(write_on(100, 30, 100).unwrap(), 100);
-        assert_eq!(write_on(60, 30, 100).unwrap_err().kind(), io::ErrorKind::StorageFull);
-        assert_eq!(
-            write_all(100, |from| Ok(50 - from.min(50))).unwrap(),
-            50,
-            "stops when there is no progress"
-        );
-    }
 }

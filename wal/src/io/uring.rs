@@ -1,4 +1,4 @@
-//! Durable writes through io_uring. The only file of this crate with `unsafe`.
+//! Durable writes through io_uring.
 //!
 //! Such a write can outlive its process, so the log's files are locked first (`earlier_writes.rs`).
 

@@ -3,13 +3,16 @@
 mod append;
 mod commit_file;
 mod erase;
+mod extend;
 mod grow;
 mod in_flight;
 mod open;
 mod other_writer;
 mod prepare;
 mod release;
+mod reset;
 mod rotate;
+mod two_passes;
 mod unopened;
 mod unsynced;
 
@@ -28,7 +31,7 @@ pub use open::exists;
 pub use unopened::UnopenedLog;
 pub use unsynced::UnsyncedEntries;
 
-use crate::batch::{Entry, HardState, Metadata, Position, Terms};
+use crate::batch::{Entry, HardState, Metadata, Position};
 use crate::compression::CompressionFilter;
 use crate::compression_policy::CompressionPolicy;
 use crate::depth::DepthPolicy;
@@ -42,6 +45,7 @@ use crate::recovery::SegmentInfo;
 use crate::stats::{Histogram, NextSegment, Stats};
 use crate::sync::lock;
 use crate::tail::Tail;
+use crate::terms::Terms;
 
 /// A write-ahead log, open for appending. See the crate's documentation.
 ///

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::mutants::fault;
 
 use super::{Counters, UnopenedLog, Wal};
-use crate::batch::{Metadata, Position, Recovered, Terms};
+use crate::batch::{Metadata, Position};
 use crate::compression_policy::CompressionPolicy;
 use crate::depth::{DepthPolicy, WriteDepth};
 use crate::encoding::FrameEncoder;
@@ -16,13 +16,15 @@ use crate::error::Error;
 use crate::io::{Access, Io, Overwriting};
 use crate::maintenance::{Failure, Maintainer, Preallocated, SegmentAllocator, Worker as _};
 use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
-use crate::recovery::headers::NextFile;
+use crate::recovered::Recovered;
+use crate::recovery::next_file::NextFile;
 use crate::recovery::scan::Scanned;
 use crate::recovery::{RecoveredState, SegmentInfo};
 use crate::segment::Name;
 use crate::segment::header::{MAX_METADATA, SegmentHeader};
 use crate::segment::sector::{BLOCK, block_offset};
 use crate::tail::Tail;
+use crate::terms::Terms;
 use crate::thresholds::MIN_COMPRESSION_PERCENT;
 use crate::write::{OutgoingFrame, Timer};
 

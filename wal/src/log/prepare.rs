@@ -8,12 +8,13 @@ use base::thresholds::crossed;
 use super::in_flight::{Encoding, InFlight};
 use super::rotate::SegmentEnd;
 use super::{Wal, check_consecutive};
-use crate::batch::{Batch, Entry, HardState, Position, runs};
+use crate::batch::{Batch, Entry, HardState, Position};
 use crate::depth::{MAX_WRITES_IN_FLIGHT, Overlap};
 use crate::encoding::{DeferredFrame, DeferredInput, FramePlan};
 use crate::error::Error;
 use crate::segment::frame::{self, FrameHeader};
 use crate::segment::payload::Payload;
+use crate::terms::runs;
 use crate::thresholds::{MAX_SHORT_FRAME_BYTES, MIN_COMPRESSION_PERCENT};
 use crate::write::{OutgoingFrame, Timer, Write};
 

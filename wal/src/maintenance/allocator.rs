@@ -8,10 +8,10 @@ use std::{io, mem};
 
 use base::mutants::fault;
 
+use super::failure::{Failure, SYNC, step};
 use super::fill::{NewFile, clear_file, clear_header};
 use super::handoff::Worker;
 use super::state::AllocatorState;
-use super::{Failure, SYNC, step};
 use crate::io::{Access, File, Io, Method, Overwriting};
 use crate::options::{Fill, Options, SMALL_SEGMENT_BYTES};
 use crate::segment::Name;

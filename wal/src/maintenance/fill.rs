@@ -7,9 +7,9 @@ use std::{io, thread};
 use base::mutants::fault;
 use base::thresholds::crossed;
 
+use super::failure::{Failure, SYNC, step};
 use super::fill_pacer::{FillPacer, Urgency, fill_bytes};
 use super::state::AllocatorState;
-use super::{Failure, SYNC, step};
 use crate::io::{AlignedBuffer, File};
 use crate::options::SMALL_SEGMENT_BYTES;
 use crate::segment::sector::BLOCK;

@@ -8,9 +8,9 @@
 use base::mutants::fault;
 
 use super::scan::{Frame, NoFrame, Scanned, Successor};
-use crate::batch::TornTail;
 use crate::depth::MAX_WRITES_IN_FLIGHT;
 use crate::error::{Error, Evidence};
+use crate::recovered::TornTail;
 use crate::segment::frame::{self, ChainEnd, FrameHeader};
 use crate::segment::header::FIRST_FRAME_POSITION;
 use crate::segment::sector::{BLOCK_LANES, LANE, SECTOR, Stamp, offset_of, sector_of, sector_position};

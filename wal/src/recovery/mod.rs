@@ -2,6 +2,7 @@
 
 mod ending;
 pub(crate) mod headers;
+pub(crate) mod next_file;
 mod read_ahead;
 pub(crate) mod reading;
 mod replay;
@@ -12,16 +13,18 @@ use std::sync::Arc;
 use std::thread;
 
 pub(crate) use headers::Headers;
-use headers::NextFile;
+use next_file::NextFile;
 use read_ahead::ReadAhead;
 use replay::Replay;
 pub(crate) use replay::{Keep, SegmentInfo};
 use scan::{Scanned, Successor};
 
-use crate::batch::{Entry, HardState, Metadata, Position, Terms, TornTail};
+use crate::batch::{Entry, HardState, Metadata, Position};
 use crate::error::Error;
 use crate::io::{Access, Io};
+use crate::recovered::TornTail;
 use crate::segment::header::SegmentHeader;
+use crate::terms::Terms;
 
 /// Reads a directory, and never writes. With `Access::Write` it syncs the newest segment before reading it.
 pub(crate) struct Recovery<'a> {

@@ -9,7 +9,8 @@ use base::threads;
 use base::threads::Kind;
 use base::thresholds::crossed;
 
-use super::headers::{Headers, NextFile};
+use super::headers::Headers;
+use super::next_file::NextFile;
 use super::reading::{ReadRequest, ReadSegment};
 use super::scan::{Scanned, Successor};
 use super::{Keep, Recovery};

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 
 use super::scan::{Frame, Scanned};
-use crate::batch::{Entry, HardState, Position, Terms, runs};
+use crate::batch::{Entry, HardState, Position};
 use crate::error::{Error, Evidence};
 use crate::segment::sector::offset_of;
+use crate::terms::{Terms, runs};
 
 /// The range of indexes in a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,10 +1,10 @@
-//! The first contents of a new log, and the metadata that names its owner.
+//! The first contents of a new log.
 
 use base::thresholds::crossed;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::Log;
-use crate::config::{Bootstrap, Identity, InitialMember};
+use crate::config::{Bootstrap, InitialMember};
 use crate::entry::{Entry, EntryKind, HardState, to_wal};
 use crate::error::Error;
 use crate::markers::MarkerFile;
@@ -79,30 +79,4 @@ pub fn bootstrap_entries(members: &[InitialMember]) -> Vec<Entry> {
         Entry { index, term: 1, kind: EntryKind::Membership, data: change.encode() }
     };
     (1..).zip(members).map(entry).collect()
-}
-
-const VERSION: u8 = 1;
-/// The version and two IDs.
-const METADATA_BYTES: usize = 1 + 8 + 8;
-
-/// Encodes a segment's metadata: `version u8 = 1 | cluster id u64 | member id u64`, little-endian.
-pub fn encode_identity(identity: Identity) -> Bytes {
-    let mut out = BytesMut::with_capacity(METADATA_BYTES);
-    out.put_u8(VERSION);
-    out.put_u64_le(identity.cluster_id);
-    out.put_u64_le(identity.member_id);
-    out.freeze()
-}
-
-/// Decodes the member and cluster IDs from a segment's metadata.
-pub fn decode_identity(mut metadata: &[u8]) -> Result<Identity, Error> {
-    if metadata.len() != METADATA_BYTES || metadata.get_u8() != VERSION {
-        return Err(Error::Metadata("unknown version or length".to_owned()));
-    }
-    let cluster_id = metadata.get_u64_le();
-    let member_id = metadata.get_u64_le();
-    if member_id == 0 {
-        return Err(Error::Metadata("member 0".to_owned()));
-    }
-    Ok(Identity { cluster_id, member_id })
 }

@@ -14,6 +14,7 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod logged_changes;
+pub(crate) mod metadata;
 mod offline;
 pub(crate) mod replay;
 pub(crate) mod sole_member;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 
 use base::mutants::fault;
 
-use self::bootstrap::{decode_identity, encode_identity};
+use self::metadata::{decode_identity, encode_identity};
 use crate::config::{Bootstrap, Config, Identity};
 use crate::consistency::LogRange;
 use crate::entry::{Entry, HardState, Position, from_wal};
