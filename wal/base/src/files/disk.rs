@@ -1,19 +1,13 @@
-//! The interface between durable file operations and the operating system, the opening of every descriptor, and the
-//! limit on the length of files.
+//! The interface between durable file operations and the operating system.
 
 use std::fmt::Debug;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::fd::{AsFd as _, AsRawFd as _, IntoRawFd as _, OwnedFd, RawFd};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::panic::RefUnwindSafe;
 use std::path::Path;
 
-use rustix::io::{Errno, fcntl_dupfd_cloexec, fcntl_getfd};
-use rustix::process::{Resource, getrlimit};
-
-/// The lowest descriptor that is not stdin, stdout or stderr.
-const FIRST_OWN_DESCRIPTOR: RawFd = 3;
+use super::descriptors::{open_above_stdio, open_to_read};
 
 /// The system calls that change small files and directories. Tests record them, and cut the power at each one. Reads
 /// and locks change nothing, so they use the standard library directly.
@@ -80,82 +74,5 @@ impl Disk for OsDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         open_to_read(dir)?.sync_all()
-    }
-}
-
-/// Calls `open`, and returns its file with a number above those of stdin, stdout and stderr.
-///
-/// A daemon may have closed these. What it prints would then overwrite a file with such a number, and a later `dup2`
-/// would close that file and release its lock.
-pub fn open_above_stdio<T: Into<OwnedFd>, E: From<Errno>>(
-    open: impl FnOnce() -> Result<T, E>,
-) -> Result<File, E> {
-    occupy_stdio();
-    let opened: OwnedFd = open()?.into();
-    if opened.as_raw_fd() >= FIRST_OWN_DESCRIPTOR {
-        return Ok(opened.into());
-    }
-    // Another thread has just closed the number, or the process cannot create a pipe.
-    Ok(fcntl_dupfd_cloexec(&opened, FIRST_OWN_DESCRIPTOR)?.into())
-}
-
-/// [`File::open`], through [`open_above_stdio`].
-pub fn open_to_read(path: impl AsRef<Path>) -> io::Result<File> {
-    open_above_stdio(|| File::open(path))
-}
-
-/// Gives each closed standard descriptor a placeholder. Moving a new file would leave a moment in which another thread
-/// can print to it, and a ring of io_uring cannot be moved.
-///
-/// The placeholder is the reading end of a closed pipe, since a process may have no `/dev/null`. A write to it fails as it
-/// did before, and a program that the process starts does not inherit it. It is never closed here, because the process
-/// may have replaced it with `dup2`.
-pub fn occupy_stdio() {
-    for standard in [io::stdin().as_fd(), io::stdout().as_fd(), io::stderr().as_fd()] {
-        if fcntl_getfd(standard) == Err(Errno::BADF)
-            && let Ok((placeholder, _)) = io::pipe()
-            && placeholder.as_raw_fd() < FIRST_OWN_DESCRIPTOR
-        {
-            let _ = placeholder.into_raw_fd();
-        }
-    }
-}
-
-/// The longest file that this process may write (`ulimit -f`). A program can change that at any time.
-///
-/// The kernel ends a process with `SIGXFSZ` if it writes beyond the limit, also within a file that is longer already. A
-/// library may not handle signals, so it asks first.
-pub fn max_file_bytes() -> u64 {
-    getrlimit(Resource::Fsize).current.unwrap_or(u64::MAX)
-}
-
-/// Fails with `EFBIG` if a write or a growth up to the offset `end` would exceed the limit.
-pub fn check_file_size(end: u64) -> io::Result<()> {
-    if end > max_file_bytes() { Err(Errno::FBIG.into()) } else { Ok(()) }
-}
-
-/// Writes a new file from its start, and fails as [`check_file_size`] does.
-pub struct LimitedWriter<W> {
-    file: W,
-    written_bytes: u64,
-}
-
-impl<W> LimitedWriter<W> {
-    /// `file` must be empty.
-    pub fn new(file: W) -> LimitedWriter<W> {
-        LimitedWriter { file, written_bytes: 0 }
-    }
-}
-
-impl<W: io::Write> io::Write for LimitedWriter<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        check_file_size(self.written_bytes + bytes.len() as u64)?;
-        let written = self.file.write(bytes)?;
-        self.written_bytes += written as u64;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
     }
 }

@@ -2,12 +2,14 @@
 //! tools use it.
 
 mod contents;
+mod descriptors;
 mod direct_access;
 mod disk;
 mod durable;
 pub mod force;
 mod lock;
 mod optional_calls;
+mod size_limit;
 mod temporary;
 
 use std::fmt;
@@ -15,11 +17,9 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 pub use contents::{Contents, Unusable, log_files};
+pub use descriptors::{occupy_stdio, open_above_stdio, open_to_read};
 pub use direct_access::DirectAccess;
-pub use disk::{
-    Disk, LimitedWriter, OsDisk, check_file_size, max_file_bytes, occupy_stdio, open_above_stdio,
-    open_to_read,
-};
+pub use disk::{Disk, OsDisk};
 pub use durable::{
     create_dirs_on, create_synced, has_no_sync, private, rename_synced, sync_dir, sync_parent, write_atomic,
     write_atomic_on, write_synced,
@@ -28,6 +28,7 @@ pub use lock::{
     LockError, create_marker, lock_existing, lock_or_create, outside_locks, raise_marker, set_witness_format,
 };
 pub use optional_calls::OptionalCall;
+pub use size_limit::{LimitedWriter, check_file_size, max_file_bytes};
 pub use temporary::TemporaryDir;
 
 /// For messages: replaces a directory's descriptor in `/proc` at the start of `path` by the path of that directory.

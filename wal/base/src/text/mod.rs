@@ -2,15 +2,17 @@
 //! output use.
 
 mod duration;
-mod logging;
+mod log_limit;
 mod metrics;
 mod number;
 mod progress;
 mod quote;
+mod redact;
 
 pub use duration::{format_duration, parse_duration, since_epoch};
-pub use logging::{LogRateLimiter, redact_passwords};
+pub use log_limit::LogRateLimiter;
 pub use metrics::{Series, metric_value};
 pub use number::{byte_size, count, parse_bool, parse_int, parse_uint};
 pub use progress::{Counted, Progress, ProgressReport};
 pub use quote::{quote, unquote};
+pub use redact::redact_passwords;

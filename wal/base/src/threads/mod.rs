@@ -9,6 +9,7 @@
 //!   that has opened the store ([`Starter`]).
 //! - Long work calls [`pace`], which gives its core to requests.
 
+mod call;
 mod cores;
 mod job_queue;
 mod kind;
@@ -27,8 +28,9 @@ mod wakes;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+pub use call::Call;
 pub use cores::{CoreCount, current_cores};
-pub use job_queue::{Call, JobQueue};
+pub use job_queue::JobQueue;
 pub use kind::Kind;
 #[cfg(feature = "testing")]
 pub use pace_calls::PaceCalls;

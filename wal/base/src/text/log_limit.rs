@@ -1,4 +1,4 @@
-//! For log lines: a rate limit, because rejected clients retry without pause, and the removal of passwords.
+//! A rate limit for log lines, because rejected clients retry without pause.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -32,23 +32,6 @@ impl LogRateLimiter {
         period.lines += 1;
         Some(std::mem::take(&mut period.suppressed))
     }
-}
-
-/// Replaces the passwords of all URLs in `text` with `xxxxx`, for logging.
-pub fn redact_passwords(text: &str) -> String {
-    let mut parts = text.split("://");
-    let mut redacted = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        redacted += "://";
-        if let Some((credentials, rest)) = part.rsplit_once('@')
-            && let Some((user, _password)) = credentials.split_once(':')
-        {
-            redacted.extend([user, ":xxxxx@", rest]);
-        } else {
-            redacted += part;
-        }
-    }
-    redacted
 }
 
 #[cfg(test)]
