@@ -312,7 +312,6 @@ fn defrag_removes_a_received_snapshot_and_names_the_copies_that_it_keeps() {
     assert!(etcdutl.output().unwrap().status.success());
 }
 
-/// Only root can have another user's directory. For anyone else, the owner is the caller.
 /// Without the log, no part of a member opens the directory.
 #[test]
 fn only_a_command_that_writes_raises_an_earlier_format() {
@@ -335,6 +334,7 @@ fn only_a_command_that_writes_raises_an_earlier_format() {
     assert!(read()[0].ends_with(b"format 6\n"));
 }
 
+/// Only root can have another user's directory. For anyone else, the owner is the caller.
 #[test]
 fn defrag_leaves_the_new_log_to_the_owner_of_the_database() {
     use std::os::unix::fs::{MetadataExt as _, chown};

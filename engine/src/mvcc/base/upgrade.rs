@@ -32,7 +32,9 @@ impl Store {
         if self.state.long_keys {
             let (_, longest_bytes) = self.measure_extents()?;
             self.state.base.longest_keys = LongestKeys::within_extent(longest_bytes);
-            self.state.base.copied_key_bytes = self.count_copied_key_bytes()?;
+            // A corrupt head must fail only the calls that need it. The history is an upper bound.
+            let copied_key_bytes = self.count_copied_key_bytes().unwrap_or(self.state.history_bytes);
+            self.state.base.copied_key_bytes = copied_key_bytes;
         }
         // Any of the records so far may have been replaced.
         self.state.base.replaced_bytes = self.state.history_bytes;

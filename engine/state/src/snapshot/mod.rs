@@ -36,7 +36,7 @@ pub use membership::{Membership, cluster_id, decode_member, encode_member, membe
 pub use new_member::{
     InitialLog, NewMember, default_identity, default_member, is_of_library, restore_sole_member,
 };
-pub use restore::{Compacted, compact, restore, restore_stored, restore_stream};
+pub use restore::{Compacted, compact, restore, restore_stored, restore_stream, sweep};
 pub use restore_writer::{RestoreWriter, checkpoint_if_needed};
 pub use save::{SnapshotMeta, SnapshotWriter};
 pub use secrets::is_secret_record;

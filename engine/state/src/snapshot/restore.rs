@@ -74,6 +74,16 @@ pub(crate) fn restore_rest<S: Source>(
     Ok(store.checkpoint_now()?)
 }
 
+/// Frees the compacted history of a store that has no maintenance yet.
+pub fn sweep(store: &mut Store) -> Result<(), Error> {
+    const SLICE_RECORDS: usize = 4096;
+    while store.compaction_pending() {
+        store.compact_slice(SLICE_RECORDS)?;
+        checkpoint_if_needed(store)?;
+    }
+    Ok(())
+}
+
 /// Compacts a store during a restore: to `compact_revision` if it is not yet there, or as `compacted` specifies. The sweep
 /// is left to the store's maintenance.
 pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -> Result<(), Error> {

@@ -206,6 +206,8 @@ impl<'s> Replay<'s> {
             Effect::Compact(revision) => {
                 self.writer.finish(self.store)?;
                 snapshot::compact(self.store, revision, Compacted::AsSaved)?;
+                // Otherwise the file would grow by the whole log.
+                snapshot::sweep(self.store)?;
             }
         }
         Ok(self.writer.after_change(self.store)?)

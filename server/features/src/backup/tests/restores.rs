@@ -23,6 +23,9 @@ fn restores_every_revision_and_time_across_compactions_and_checkpoints() {
         assert_eq!(site.contents(Target::Revision(contents.revision)), contents);
         assert_eq!(site.contents(Target::Time(time)), contents);
     }
+    // The last compaction is only in the log.
+    let (newest, _) = site.restore(None, Target::Newest).unwrap();
+    assert_eq!((newest.store.compact_revision(), newest.store.compaction_pending()), (17, false));
     site.assert_rejects(Target::Revision(22), "the backup ends before it");
     site.assert_rejects(Target::Time(distinct_time()), "the backup ends before it");
     site.assert_rejects(Target::Time(Time(1)), "the backup begins after it");
