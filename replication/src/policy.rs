@@ -5,14 +5,13 @@
 //! | sole member, one client | any | nothing | the event loop | after the write, by the loop |
 //! | sole member | few | the write in flight, and a short apply | a worker | during the write, by the same worker |
 //! | sole member | many | the write in flight | a worker | during the write, by another worker |
-//! | leader | few | the write in flight, or the commit | a worker | after the commit |
-//! | leader | many | the write in flight | a worker | after the commit |
+//! | leader | any | the write in flight | a worker | after the commit |
 //! | follower | any | the leader's next append | a worker | after the commit |
 //!
 //! With a slow disk, proposals wait and entries are applied as with many cores.
 //!
-//! With many cores, other threads also prepare and send large batches. The library has no raft: a caller writes
-//! and applies, and the store's options say when the log is synced (the module `local` of `graven-state`).
+//! With many cores, other threads also prepare large batches. The library has no raft: a caller writes and applies, and
+//! the store's options say when the log is synced.
 //!
 //! The methods of [`WritePolicy`] are the switches that the cores select. These shortcuts depend only on the load:
 //!
@@ -21,15 +20,13 @@
 //! | inline write | an idle sole member gets one small proposal from a loop with one client | `driver/pool.rs` |
 //! | early apply | a sole member writes `entries::MIN_EARLY_APPLY_BYTES` | `raft_core/apply.rs` |
 //! | held proposals | the log or the leader is busy with earlier ones | `raft_core/propose.rs` |
-//! | postponed apply | no caller waits for it, and a `SHORT_WRITE` is due | `driver/jobs.rs` |
 //! | prepared entries | a batch has `MIN_PREPARED_ENTRIES`; with few cores, only in a large store | `preparation.rs` |
 //! | deferred commit index or heartbeat | appends or reads follow each other closely | `raft_core/deferred.rs` |
 //!
-//! On two cores, a request takes this much more CPU time in all members without a shortcut. One member: inline write 35
-//! % (one client), held proposals 10 %, early apply 7 %, apply on the thread of the log 5 %. Three members, at the best
-//! load of each: deferred heartbeats 42 % (gets), deferred commit index 14 %, postponed apply and merged appends 4 %
-//! each, holding until the commit 3 %. Prepared entries shorten apply by a tenth for 7 % more CPU time, and sending on
-//! other workers changes nothing; only more cores can judge these two.
+//! A shortcut must save some ordinary load 5 %. On two cores, a request takes this much more CPU time in all members
+//! without one. One member: inline write 35 % (one client), held proposals 10 %, early apply 7 %, apply on the thread of
+//! the log 5 %. Three members, at the best load of each: deferred heartbeats 42 % (gets), deferred commit index 14 %.
+//! Prepared entries shorten apply by a tenth for 7 % more CPU time; only more cores can judge that.
 
 use std::time::Duration;
 
@@ -41,15 +38,9 @@ const MIN_MANY_CORES: usize = 4;
 const FAST_WRITE: Duration = Duration::from_millis(1);
 /// A batch with more committed entries shares no thread with a write.
 pub(crate) const MAX_SHORT_ENTRIES: usize = 16;
-/// Work that no caller waits for may wait for a write of this duration.
-pub(crate) const SHORT_WRITE: Duration = Duration::from_micros(500);
 /// In a cluster, proposals wait at most this long after the previous batch. So neither a leader's slow disk nor a long
 /// round trip delays them.
 pub(crate) const MAX_HOLD: Duration = Duration::from_millis(1);
-/// Fewer uncommitted entries are not a sign of load. Fitted to two cores.
-pub(crate) const MIN_UNCOMMITTED_TO_HOLD: u64 = 8;
-/// Replaces `MAX_HOLD` for `holds_until_commit`. Fitted to two cores.
-pub(crate) const MAX_LOADED_HOLD: Duration = Duration::from_millis(4);
 /// Fewer entries are not worth preparing.
 pub(crate) const MIN_PREPARED_ENTRIES: usize = 4;
 
@@ -73,34 +64,14 @@ impl WritePolicy {
         if self == WritePolicy::FewCores { "few-cores" } else { "many-cores" }
     }
 
-    /// Whether the stages wait for each other in order to save CPU time. That pays only if cores are few and the wait,
-    /// which lasts about one write, is short. The next two switches apply this one test to a sole member and to a leader.
-    fn lets_stages_wait(self, write_latency: Option<Duration>) -> bool {
-        self == WritePolicy::FewCores && write_latency.is_some_and(|latency| latency < FAST_WRITE)
-    }
-
     /// On a sole member, the thread that has started an asynchronous write applies meanwhile, and proposals wait for both.
+    /// That pays only if cores are few and the wait, which lasts about one write, is short.
     pub(crate) fn shares_log_thread(self, write_latency: Option<Duration>) -> bool {
-        self.lets_stages_wait(write_latency)
-    }
-
-    /// A loaded leader with near followers holds proposals until a commit, which is late only for lack of CPU time.
-    pub(crate) fn holds_until_commit(self, write_latency: Option<Duration>) -> bool {
-        self.lets_stages_wait(write_latency)
-    }
-
-    /// A leader merges small appends for the followers that no commit waits for.
-    pub(crate) fn merges_appends(self) -> bool {
-        self == WritePolicy::FewCores
+        self == WritePolicy::FewCores && write_latency.is_some_and(|latency| latency < FAST_WRITE)
     }
 
     /// Other workers prepare entries while those are written.
     pub(crate) fn offloads_preparing(self) -> bool {
-        self == WritePolicy::ManyCores
-    }
-
-    /// Each stream to a peer has a thread for its large messages.
-    pub fn offloads_sending(self) -> bool {
         self == WritePolicy::ManyCores
     }
 }
@@ -114,10 +85,7 @@ mod tests {
         for (cores, micros, expected) in [(3, 999, true), (3, 1000, false), (4, 100, false)] {
             let policy = WritePolicy::of(CoreCount::new(cores).unwrap());
             let latency = Some(Duration::from_micros(micros));
-            assert_eq!(
-                [policy.shares_log_thread(latency), policy.holds_until_commit(latency)],
-                [expected; 2]
-            );
+            assert_eq!(policy.shares_log_thread(latency), expected);
         }
     }
 }

@@ -223,14 +223,4 @@ impl<S: ReplicatedState> Stepper<S> {
     pub fn complete_concurrent_job(&mut self) {
         self.core.concurrent.complete_job();
     }
-
-    /// The number of appends that were merged into earlier ones since the last call.
-    pub fn take_merged_appends(&mut self) -> u64 {
-        self.core.outgoing.take_merged_appends()
-    }
-
-    /// Whether a leader holds proposals that it would append if it had spare cores.
-    pub fn holds_for_few_cores(&self) -> bool {
-        self.core.holds_for_few_cores()
-    }
 }

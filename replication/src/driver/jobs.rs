@@ -8,7 +8,7 @@ use base::mutants::fault;
 use entries::{Cells, Error, ReplicatedState, StageTime};
 
 use crate::apply_stage::{ApplyStage, StageThread};
-use crate::policy::{SHORT_WRITE, WritePolicy};
+use crate::policy::WritePolicy;
 use crate::preparation::{ConcurrentJob, MAX_PREPARING};
 use crate::raft_core::RaftCore;
 use crate::storage::job::LogWrite;
@@ -33,7 +33,7 @@ pub(super) enum NextApply {
     /// Any worker, which is woken for it if necessary.
     AnyWorker,
     /// This thread, after its write.
-    Postponed,
+    ThisThread,
 }
 
 impl<S: ReplicatedState> Jobs<S> {
@@ -51,35 +51,24 @@ impl<S: ReplicatedState> Jobs<S> {
 
     /// The log's job comes first, because a quorum may wait for it. Apply goes to another thread, unless sharing this one
     /// delays no request.
-    pub(super) fn take(
-        core: &mut RaftCore<S>,
-        log: &LogWorkers,
-        is_postponed: &mut bool,
-    ) -> Result<Jobs<S>, Error> {
+    pub(super) fn take(core: &mut RaftCore<S>, log: &LogWorkers) -> Result<Jobs<S>, Error> {
         if core.can_install() {
             core.install_snapshot()?;
         }
         let Some(write) = take_log_job(core, log)? else {
-            *is_postponed = false;
             let apply = core.take_apply(None)?;
             let concurrent = if apply.is_none() { core.concurrent.take_job() } else { None };
             return Ok(Jobs { concurrent, ..Jobs::new(None, apply) });
         };
 
         // Only a short batch shares a thread, and only with a write.
-        let Some(demand) = core.apply_demand().filter(|demand| demand.is_short && !write.is_read()) else {
-            return Ok(Jobs::new(Some(write), None));
-        };
-        let latency = core.storage.write_latency();
-        if core.policy.shares_log_thread(latency) && core.is_only_member() && write.can_start() {
-            return Ok(Jobs::new(Some(write), core.take_apply(None)?));
-        }
-
-        // A batch is not postponed twice in a row, so a steady load of writes cannot starve it.
-        let is_short_write = latency.is_some_and(|latency| latency < SHORT_WRITE);
-        *is_postponed = is_short_write && !demand.is_awaited && !*is_postponed;
-        let next_apply = if *is_postponed { NextApply::Postponed } else { NextApply::AnyWorker };
-        Ok(Jobs { next_apply, ..Jobs::new(Some(write), None) })
+        let shares_thread = core.policy.shares_log_thread(core.storage.write_latency())
+            && core.is_only_member()
+            && !write.is_read()
+            && write.can_start()
+            && core.has_short_apply_job();
+        let apply = if shares_thread { core.take_apply(None)? } else { None };
+        Ok(Jobs::new(Some(write), apply))
     }
 
     pub(super) fn is_empty(&self) -> bool {

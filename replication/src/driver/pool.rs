@@ -67,8 +67,6 @@ pub(super) struct LockedState<S: ReplicatedState> {
     /// No step runs, and no job starts.
     pub(super) is_halted: bool,
     pub(super) failure: Option<Error>,
-    /// The apply stage has waited for one write already.
-    is_apply_postponed: bool,
     log_workers: LogWorkers,
 }
 
@@ -121,7 +119,6 @@ impl<S: ReplicatedState> Pool<S> {
                 taken: Inputs::default(),
                 is_halted: false,
                 failure: None,
-                is_apply_postponed: false,
                 log_workers: LogWorkers::default(),
             }),
         }
@@ -292,7 +289,7 @@ impl<S: ReplicatedState> Pool<S> {
         if locked.is_halted {
             return None;
         }
-        match Jobs::take(locked.core.as_mut()?, &locked.log_workers, &mut locked.is_apply_postponed) {
+        match Jobs::take(locked.core.as_mut()?, &locked.log_workers) {
             Ok(jobs) if jobs.is_empty() => None,
             Ok(jobs) => Some(jobs),
             Err(error) => {
@@ -388,7 +385,7 @@ impl<S: ReplicatedState> Runner for Pool<S> {
         };
 
         let index = write.last_index.unwrap_or_default();
-        locked = self.run(locked, Jobs { next_apply: NextApply::Postponed, ..Jobs::new(Some(write), None) });
+        locked = self.run(locked, Jobs { next_apply: NextApply::ThisThread, ..Jobs::new(Some(write), None) });
 
         // If a worker has taken the stage meanwhile, for maintenance, it also applies the entry.
         let stage = self.with_core(&mut locked, |core, _| core.take_apply(Some(index))).flatten();

@@ -53,15 +53,6 @@ pub(super) struct ApplyQueue {
     steps: u64,
 }
 
-/// Describes the next batch, for the choice of its thread.
-#[derive(Clone, Copy)]
-pub(crate) struct ApplyDemand {
-    /// It has no entry that can take long.
-    pub(crate) is_short: bool,
-    /// A local caller may be waiting for it.
-    pub(crate) is_awaited: bool,
-}
-
 impl ApplyQueue {
     pub(super) fn new(applied: Position) -> ApplyQueue {
         ApplyQueue { started: applied, published: applied, ..ApplyQueue::default() }
@@ -185,21 +176,12 @@ impl<S: ReplicatedState> RaftCore<S> {
         !self.state.is_borrowed() && (maintains || self.has_apply_work() || self.early_entries().is_some())
     }
 
-    /// `None` if `take_apply` would return nothing.
-    pub(crate) fn apply_demand(&self) -> Option<ApplyDemand> {
-        if !self.has_apply_job() {
-            return None;
-        }
+    /// Whether `take_apply` would return a batch without an entry that can take long.
+    pub(crate) fn has_short_apply_job(&self) -> bool {
         let committed = &self.apply.committed;
-        let inspect = self.state.inspect();
-        Some(ApplyDemand {
-            is_short: committed.len() <= MAX_SHORT_ENTRIES
-                && committed.iter().all(|entry| can_apply_early(inspect, entry)),
-            is_awaited: !self.proposals.pending.is_empty()
-                || self.reads.awaits_apply()
-                || self.apply.needs_publish
-                || self.has_notices(),
-        })
+        self.has_apply_job()
+            && committed.len() <= MAX_SHORT_ENTRIES
+            && committed.iter().all(|entry| can_apply_early(self.state.inspect(), entry))
     }
 
     /// Lends the stage with its next batch. With `only_up_to`, it has no later entry and no maintenance.
@@ -214,8 +196,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         // 1. Whether the batch is short depends on the queue, so this is decided before entries leave it.
         let may_hold_proposals =
             self.policy.shares_log_thread(self.storage.write_latency()) && self.node.is_sole_voter();
-        self.apply.is_running_short =
-            may_hold_proposals && self.apply_demand().is_some_and(|demand| demand.is_short);
+        self.apply.is_running_short = may_hold_proposals && self.has_short_apply_job();
 
         // 2. A membership change can only begin a batch, because the state must have all earlier entries to validate it.
         let last = only_up_to.unwrap_or(u64::MAX).min(self.apply.held.last_applicable());

@@ -152,7 +152,6 @@ impl<S: ReplicatedState> RaftCore<S> {
         let commit = extension.leader_commit(&message);
         let confirms_read = message.kind == MessageKind::HeartbeatResponse && !message.context.is_empty();
         let has_entries = message.kind == MessageKind::Append && !message.entries.is_empty();
-        let acked = message.is_ack().then_some(message.index);
         let is_awaited = self.node.awaits_heartbeats();
         self.outgoing.distances.on_received(&message, self.clock.now);
         self.node.step_decoded(message, extension)?;
@@ -165,13 +164,6 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         if confirms_read && is_awaited && self.node.membership().voters.contains(&from) {
             self.outgoing.deferred.on_response(from, self.node.quorum());
-        }
-        if let Some(index) = acked
-            && self.policy.merges_appends()
-            && self.node.is_leader()
-            && self.node.membership().voters.contains(&from)
-        {
-            self.outgoing.deferred.on_ack(from, index, self.node.durable_index(), self.node.quorum());
         }
         if let Extension::Response { room, .. } = *extension {
             self.record_room(from, room.unwrap_or(UNLIMITED));

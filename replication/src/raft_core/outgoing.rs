@@ -98,10 +98,6 @@ impl<V: 'static> Outgoing<V> {
         members.retain(|id| !is_witness(*id));
         self.transport.members(&members);
     }
-
-    pub(crate) fn take_merged_appends(&mut self) -> u64 {
-        mem::take(&mut self.deferred.merged_appends)
-    }
 }
 
 /// Whether both messages are acknowledgments, and the later one makes the earlier one needless.
@@ -172,10 +168,6 @@ impl Distances {
             follower.missing_samples =
                 if is_near { LATER_SAMPLES } else { follower.missing_samples.saturating_sub(1) };
         }
-    }
-
-    pub(super) fn has_distant(&self) -> bool {
-        self.followers.values().any(|follower| follower.missing_samples == 0)
     }
 
     pub(super) fn is_distant(&self, member: u64) -> bool {

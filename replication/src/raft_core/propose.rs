@@ -10,7 +10,7 @@ use super::proposals::WaitingChange;
 use super::quorum_space::Allowed;
 use crate::clock::Due;
 use crate::node::Placement;
-use crate::policy::{MAX_HOLD, MAX_LOADED_HOLD, MIN_UNCOMMITTED_TO_HOLD};
+use crate::policy::MAX_HOLD;
 use crate::proposals::{Caller, Forwarded, ProposalBatch, SentAt};
 use crate::queue::Hold;
 use crate::queue::handoff::Request;
@@ -178,7 +178,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// When waiting proposals may be appended or forwarded. With `Never`, the end of a job brings the next step.
     pub(super) fn proposals_due(&self) -> Due {
         if !self.node.is_leader() {
-            return if self.proposals.awaits_append { self.hold_for(MAX_HOLD) } else { Due::Now };
+            return if self.proposals.awaits_append { self.hold() } else { Due::Now };
         }
         if self.is_backlogged() || !self.incoming.held_messages.is_empty() {
             return Due::Never;
@@ -191,34 +191,15 @@ impl<S: ReplicatedState> RaftCore<S> {
             // The acknowledgments that make room bring the next step.
             return Due::Never;
         }
-
-        // On few cores, the messages and writes of another batch cost more than their overlap saves.
-        let uncommitted = self.node.last_index() - self.node.commit();
-        let is_loaded = uncommitted >= MIN_UNCOMMITTED_TO_HOLD
-            && self.policy.holds_until_commit(self.storage.write_latency())
-            && !self.outgoing.distances.has_distant();
-        if is_loaded {
-            self.hold_for(MAX_LOADED_HOLD)
-        } else if uncommitted > 0 && self.storage.is_busy() {
-            self.hold_for(MAX_HOLD)
-        } else {
-            Due::Now
-        }
+        let has_uncommitted = self.node.last_index() > self.node.commit();
+        if has_uncommitted && self.storage.is_busy() { self.hold() } else { Due::Now }
     }
 
-    /// Holds proposals until `max_hold` has passed since the previous batch, unless the member stops.
-    fn hold_for(&self, max_hold: Duration) -> Due {
-        let deadline = self.proposals.last_proposed + max_hold;
+    /// Holds proposals until `MAX_HOLD` has passed since the previous batch, unless the member stops.
+    fn hold(&self) -> Due {
+        let deadline = self.proposals.last_proposed + MAX_HOLD;
         let holds = self.clock.now < deadline && !self.shutdown.is_stopping;
         if holds { Due::At(deadline) } else { Due::Now }
-    }
-
-    /// Whether a leader holds proposals that it would append if it had spare cores.
-    pub(crate) fn holds_for_few_cores(&self) -> bool {
-        !self.proposals.waiting.is_empty()
-            && self.node.is_leader()
-            && !self.storage.is_busy()
-            && matches!(self.proposals_due(), Due::At(_))
     }
 
     /// Backpressure on a leader: too much waits for its apply stage or its log.

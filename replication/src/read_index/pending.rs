@@ -116,11 +116,6 @@ impl PendingReads {
         self.requests.last().map_or(Due::Now, |last| self.pacing.due(self.requests.len(), last.started, now))
     }
 
-    /// Whether reads wait for entries to be applied.
-    pub(crate) fn awaits_apply(&self) -> bool {
-        !self.confirmed.is_empty()
-    }
-
     pub(crate) fn has_queued(&self) -> bool {
         !self.queued.is_empty()
     }

@@ -26,8 +26,6 @@ pub(crate) struct TransportState {
     pub(crate) client: Client,
     pub(crate) options: Options,
     pub(crate) unflushed: UnflushedStreams,
-    /// A flush for raft leaves more bytes than this to the stream's own thread.
-    pub(crate) max_inline_bytes: usize,
     /// This member's ID, for metrics and logs.
     pub(crate) label: String,
     /// This process's [`PROCESS`](headers::PROCESS) header.

@@ -6,9 +6,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use base::threads::CoreCount;
 use net::front::loops::Listener;
-use replication::{Flush, Message, MessageKind, WritePolicy};
+use replication::{Flush, Message, MessageKind};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
@@ -26,20 +25,15 @@ use crate::shared::TransportState;
 use crate::tasks::probe;
 use crate::{HttpHandler, Raft, headers, lock, snapshot, tasks};
 
-/// Encoding and writing this much takes about as long as waking a thread.
-const MAX_INLINE_BYTES: usize = 32 << 10;
-
 /// The transport of one member. Cheap to clone; it runs until [`Peers::stop`].
 #[derive(Clone)]
 pub struct Peers(Arc<TransportState>);
 
 impl Peers {
-    /// Creates a transport without peers, for this many cores.
-    pub fn new(client: Client, options: Options, metrics: Metrics, cores: CoreCount) -> Peers {
-        let offloads = WritePolicy::of(cores).offloads_sending();
+    /// Creates a transport without peers.
+    pub fn new(client: Client, options: Options, metrics: Metrics) -> Peers {
         Peers(Arc::new(TransportState {
             unflushed: Mutex::default(),
-            max_inline_bytes: if offloads { MAX_INLINE_BYTES } else { usize::MAX },
             client,
             label: hex(options.member_id),
             process: format!(
@@ -57,11 +51,6 @@ impl Peers {
             rejected_as_duplicate: Notify::new(),
             tasks: Mutex::new(Some(JoinSet::new())),
         }))
-    }
-
-    /// Whether a flush leaves large writes to other threads.
-    pub fn offloads_writes(&self) -> bool {
-        self.0.max_inline_bytes != usize::MAX
     }
 
     /// Adds or updates members with their peer URLs, and removes the IDs in `removed`. A member stays until it is
@@ -196,15 +185,6 @@ impl Peers {
         }
     }
 
-    pub(crate) fn flush_streams(&self, max_inline_bytes: usize) {
-        // One at a time, so that another thread can take the next stream meanwhile. Later ones have their own caller.
-        let streams = lock(&self.0.unflushed).len();
-        for _ in 0..streams {
-            let Some(writer) = lock(&self.0.unflushed).pop_front() else { return };
-            writer.flush(max_inline_bytes);
-        }
-    }
-
     #[cfg(test)]
     pub(crate) fn has_both_streams_to(&self, id: u64) -> bool {
         lock(&self.0.membership).member(id).is_some_and(|peer| peer.has_both_writers())
@@ -213,7 +193,12 @@ impl Peers {
 
 impl Flush for Peers {
     fn flush(&self) {
-        self.flush_streams(self.0.max_inline_bytes);
+        // One at a time, so that another thread can take the next stream meanwhile. Later ones have their own caller.
+        let streams = lock(&self.0.unflushed).len();
+        for _ in 0..streams {
+            let Some(writer) = lock(&self.0.unflushed).pop_front() else { return };
+            writer.flush();
+        }
     }
 }
 

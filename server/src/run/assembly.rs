@@ -248,7 +248,6 @@ pub(super) fn assemble(
         loops = loops.inbox().loops(),
         compression_threads,
         password_threads = member.authorizer().passwords.threads.max_threads(),
-        offloads_peer_writes = links.peers.offloads_writes(),
         "configured threads"
     );
 

@@ -92,7 +92,7 @@ impl PeerLinks {
             }),
             stored_form: crate::transport::stored_form_name(&config.storage.compression),
         };
-        let peers = Peers::new(client, options, crate::transport::meters(metrics), config.cores);
+        let peers = Peers::new(client, options, crate::transport::meters(metrics));
         let removal = Removal::new(hosting);
         let has_forceable_peer = Arc::new(AtomicBool::new(false));
         let (reported, is_in_doubt) = (removal.clone(), Arc::clone(&has_forceable_peer));

@@ -31,7 +31,7 @@ const AUDIT_EVERY: u64 = 16;
 /// One in this many faults comes during a series of puts at a high rate.
 const FAST_PUTS_EVERY: u64 = 10;
 const FAST_PUTS: u64 = 28;
-/// Disks and links keep up with this many of them, so a leader with few cores merges appends. It holds the last puts.
+/// Disks and links keep up with this many of them, so a leader defers its commit index. It holds the last puts.
 const UNDELAYED_PUTS: u64 = 16;
 
 /// A linearizable read that started after revision `floor` was acknowledged.

@@ -87,8 +87,6 @@ const SITUATIONS: &[&str] = &[
     "checkpoints checked",
     "checkpoints with compressed values",
     "starts with compressed values",
-    "appends merged",
-    "proposals held for few cores",
     "jobs that prepare",
     "crashes during a job",
     "responses before a kill",

@@ -131,11 +131,6 @@ impl World {
             started.is_truncated |= started.write.last_index().is_some_and(is_gone);
         }
         process.has_ticked |= ticked;
-        let (merged, holds) = (process.stepper.take_merged_appends(), process.stepper.holds_for_few_cores());
-        (0..merged).for_each(|_| self.count("appends merged"));
-        if holds {
-            self.count("proposals held for few cores");
-        }
         let Some(more) = self.end_step(id, more) else { return };
         if more {
             self.wake(id);

@@ -31,7 +31,7 @@ thread_local! {
     static NOW: Cell<Millis> = const { Cell::new(0) };
 }
 
-/// Times the writes of the logs. A leader with few cores holds proposals only if its writes are fast.
+/// Times the writes of the logs. A sole member with few cores applies on the log's thread only if its writes are fast.
 pub(super) fn log_clock() -> Instant {
     static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
     *EPOCH + Duration::from_millis(NOW.get())

@@ -29,12 +29,12 @@ fn threads(flags: &[&str], variables: &[(&str, &str)]) -> Value {
 
 #[test]
 fn each_part_of_a_member_gets_the_count() {
-    let fields = ["write-mode", "offloads-peer-writes", "loops", "compression-threads", "password-threads"];
+    let fields = ["write-mode", "loops", "compression-threads", "password-threads"];
     for (flags, expected) in [
-        (&["--cores=1"][..], json!(["few-cores", false, 1, 1, 1])),
-        (&["--cores=3", "--loops=9"], json!(["few-cores", false, 9, 1, 1])),
-        (&["--cores=4"], json!(["many-cores", true, 4, 2, 2])),
-        (&["--cores=12", "--loops=1"], json!(["many-cores", true, 1, 4, 6])),
+        (&["--cores=1"][..], json!(["few-cores", 1, 1, 1])),
+        (&["--cores=3", "--loops=9"], json!(["few-cores", 9, 1, 1])),
+        (&["--cores=4"], json!(["many-cores", 4, 2, 2])),
+        (&["--cores=12", "--loops=1"], json!(["many-cores", 1, 4, 6])),
     ] {
         let line = threads(flags, &[]);
         assert_eq!(json!(fields.map(|name| &line[name])), expected, "{line}");

@@ -360,18 +360,3 @@ fn the_thread_that_delivers_peer_messages_applies_nothing() {
         Ok(())
     });
 }
-
-#[test]
-fn a_follower_whose_appends_are_merged_gets_all_entries() {
-    with_idle_cluster(|cluster, caller| {
-        for id in FIRST_ID..FIRST_ID + 60 {
-            check!(caller.propose(id, 40, Route::Worker).is_ok(), "proposal {id} is rejected");
-            caller.history.wait_for_response(id);
-        }
-        scheduler::settle();
-        let events = cluster.history.events();
-        check!(events.violations.is_empty(), "{:?}", events.violations);
-        check!(events.members.iter().all(|member| member.published.len() == 60), "a member lacks entries");
-        Ok(())
-    });
-}

@@ -5,8 +5,8 @@
 //! flushing thread writes that with one non-blocking system call, without waking another thread. The connection's task
 //! writes the rest (`socket.rs`).
 //!
-//! A caller may leave large messages to the stream's own thread, so that it can go on with its other streams and the
-//! log. That thread starts on demand, and ends when it is idle. If it cannot start, the caller does its work.
+//! While other threads keep adding messages, a caller leaves the rest to the stream's own thread, so that it can go on with
+//! its other work. That thread starts on demand, and ends when it is idle. If it cannot start, the caller does its work.
 //!
 //! The locks are taken in the order encoder, socket, state. Raft needs only the last, which is never held for long.
 
@@ -128,24 +128,21 @@ impl StreamWriter {
         lock(&self.state).queue.push(messages)
     }
 
-    /// Sends the queued messages, unless another thread is doing so. The stream's thread does it if they exceed
-    /// `max_inline_bytes`. Never blocks, and works on any thread.
-    pub(crate) fn flush(self: &Arc<Self>, max_inline_bytes: usize) {
+    /// Sends the queued messages, unless another thread is doing so. Never blocks, and works on any thread.
+    pub(crate) fn flush(self: &Arc<Self>) {
         let mut state = lock(&self.state);
         if !state.queue.begin_flush() {
             return;
         }
-        for chunks in 0.. {
-            if state.queue.queued_bytes > max_inline_bytes || chunks >= MAX_CALLER_CHUNKS {
-                drop(state);
-                let writer = Arc::clone(self);
-                return self.thread.run(move || writer.flush_on_thread());
-            }
+        for _ in 0..MAX_CALLER_CHUNKS {
             state = self.send_queued(state, 1);
             if !state.queue.continues_flush() {
                 return;
             }
         }
+        drop(state);
+        let writer = Arc::clone(self);
+        self.thread.run(move || writer.flush_on_thread());
     }
 
     fn flush_on_thread(&self) {

@@ -90,7 +90,7 @@ fn forwarded_proposals_are_plain_only_while_the_appends_are_and_no_core_is_free(
 }
 
 #[test]
-fn a_stream_that_is_being_compressed_delays_no_caller_and_no_other_stream() {
+fn a_stream_that_is_being_compressed_delays_no_other_caller_and_no_other_stream() {
     let ((report, filtering), (resume, resumed)) = (channel(), channel::<()>());
     let resumed = std::sync::Mutex::new(resumed);
     let filter: wal::CompressionFilter = Arc::new(move |data| {
@@ -107,13 +107,15 @@ fn a_stream_that_is_being_compressed_delays_no_caller_and_no_other_stream() {
         wait_until("both streams are open", || one.peers.has_both_streams_to(other.peers.member_id()));
     }
     one.peers.queue(vec![append(0, 1, 5000)]);
-    one.peers.flush_streams(1000);
+    let peers = one.peers.clone();
+    let flushing = std::thread::spawn(move || peers.flush());
     filtering.recv_timeout(TIMEOUT).unwrap();
     let others = [Message { to: 3, ..append(0, 1, 10) }, message(MessageKind::Heartbeat, 1, 2)];
     one.send([&[append(1, 1, 10)][..], &others[..]].concat());
     assert_eq!([three.next_message(), two.next_message()], others);
     resume.send(()).unwrap();
     assert_eq!([two.next_message().index, two.next_message().index], [0, 1]);
+    flushing.join().unwrap();
 }
 
 #[test]

@@ -16,7 +16,6 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use base::threads::CoreCount;
 use bytes::{Bytes, BytesMut};
 use harness::test_support::{TIMEOUT, http, wait_until};
 use net::front::http::{HttpRequest, HttpResponse};
@@ -102,9 +101,7 @@ impl Member {
         options: Options,
     ) -> Member {
         let (metrics, options) = (metrics(), Options { peer_urls: vec![url.clone()], ..options });
-        // With one core, a flush leaves no write to another thread.
-        let cores = CoreCount::new(1).unwrap();
-        let peers = Peers::new(Client::start(dial).unwrap(), options, metrics.clone(), cores);
+        let peers = Peers::new(Client::start(dial).unwrap(), options, metrics.clone());
         let ((deliver, messages), (report, unreachable), (store, snapshots)) =
             (channel(), channel(), channel());
         let (on_delivery, (report_gone, gone)) = (OnDelivery::default(), channel());

@@ -78,7 +78,7 @@ fn queueing_encodes_nothing_and_the_order_holds_whichever_thread_flushes() {
                         *index += 1;
                         peers.queue(vec![append(*index, 1, [10, 9000][(thread + round) % 2])]);
                         drop(index);
-                        peers.flush_streams(1000);
+                        peers.flush();
                     }
                 });
             }
