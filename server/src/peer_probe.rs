@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use api::graven::MemberRecord;
 use base::mutants::fault;
-use features::diagnosis::{PeerProbe, PeerState, read_previous_facts};
+use features::diagnosis::{PeerProbe, PeerState};
 use peers::{Client, Contact, Request, Response};
 use prost::Message as _;
 use server_base::admin_api::gravenpb::MemberFacts;
@@ -123,7 +123,7 @@ fn result_at_url(answers: &[Answer], peer: u64, cluster_id: u64) -> PeerProbe {
         let state = state.get_or_insert_default();
         state.has_leader |= *path == LEADER_PATH;
         if *path == FACTS_PATH
-            && let Ok(mut facts) = MemberFacts::decode(&response.body[..])
+            && let Ok(facts) = MemberFacts::decode(&response.body[..])
             && facts.member_id != 0
         {
             let responder = facts.member_id;
@@ -132,7 +132,6 @@ fn result_at_url(answers: &[Answer], peer: u64, cluster_id: u64) -> PeerProbe {
                 other_member = Some(responder);
                 continue;
             }
-            read_previous_facts(&mut facts);
             *state = PeerState { has_leader: state.has_leader, ..PeerState::of(&facts) };
         }
     }

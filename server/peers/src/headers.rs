@@ -13,7 +13,7 @@ pub(crate) const MIN_VERSION: &str = "X-Min-Cluster-Version";
 
 /// On a stream request: the snapshot compression that the requester accepts. etcd ignores it.
 pub(crate) const ACCEPT_COMPRESSION: &str = "X-Graven-Accept-Snapshot";
-/// On a stream's request and response, and on a posted message: names the form, besides etcd's, in which the sender
+/// On a stream's response, and on a posted message: names the form, besides etcd's, in which the sender
 /// accepts snapshots. On a snapshot: names its form, unless that is etcd's. etcd ignores it.
 pub(crate) const STORED_FORM: &str = "X-Graven-Stored-Form";
 /// On a stream request: the requester can read a compressed stream. On the response: the stream is compressed. etcd

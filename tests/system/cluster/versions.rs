@@ -133,7 +133,7 @@ async fn only_an_older_graven_that_responds_prevents_the_first_start_of_this_rel
     cluster[2].terminate().await?;
 
     // What the third member says about itself: its cluster, and its release unless it is etcd.
-    let third = Arc::new(Mutex::new((header.cluster_id, Some("0.5.0"))));
+    let third = Arc::new(Mutex::new((header.cluster_id, Some("0.6.0"))));
     let (url, stated) = (cluster[2].peer_url(), Arc::clone(&third));
     let socket = TcpListener::bind(url.trim_start_matches("http://"))?.into();
     let listener = Listener { socket, serves: Protocols::HTTP, security: Security::Plain };
@@ -152,7 +152,7 @@ async fn only_an_older_graven_that_responds_prevents_the_first_start_of_this_rel
         let before = dir_contents(&member.data_dir());
         member.start()?;
         assert_eq!(member.exited().await?.code(), Some(1));
-        member.logs(&format!("{url} runs Graven 0.5. Install 0.6.0 on all members first")).await?;
+        member.logs(&format!("{url} runs Graven 0.6. Install 0.7.0 on all members first")).await?;
         assert!(dir_contents(&member.data_dir()) == before, "the directory has changed");
         anyhow::Ok(())
     };
@@ -162,7 +162,7 @@ async fn only_an_older_graven_that_responds_prevents_the_first_start_of_this_rel
     expect_refusal(&mut cluster[0]).await.context("a member with data")?;
 
     for peer in
-        [(header.cluster_id, Some("0.6.0")), (header.cluster_id, None), (!header.cluster_id, Some("0.5.0"))]
+        [(header.cluster_id, Some("0.7.0")), (header.cluster_id, None), (!header.cluster_id, Some("0.6.0"))]
     {
         *third.lock().unwrap() = peer;
         cluster[0].start()?;
@@ -172,7 +172,7 @@ async fn only_an_older_graven_that_responds_prevents_the_first_start_of_this_rel
     cluster[0].start()?;
     wait_for_release_file(&cluster[0]).await?;
 
-    *third.lock().unwrap() = (header.cluster_id, Some("0.5.0"));
+    *third.lock().unwrap() = (header.cluster_id, Some("0.6.0"));
     cluster[0].terminate().await?;
     cluster[0].start()?;
     cluster[0].ready().await.context("a restart after the older member has come back")?;

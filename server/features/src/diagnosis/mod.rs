@@ -19,7 +19,6 @@ mod diagnostic_record;
 mod migration;
 mod observations;
 mod peer_probe;
-mod previous_release;
 mod rules;
 mod scrape;
 mod troubles;
@@ -33,9 +32,6 @@ pub use diagnostic_record::{DEFAULT_SINCE, LogCode, MAX_SINCE, client_name, reco
 pub use migration::EtcdSettings;
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
 pub use peer_probe::{PeerProbe, PeerState};
-pub use previous_release::{
-    add_previous_form, is_previous_snapshot_error, read_previous_facts, read_previous_report,
-};
 pub use rules::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use scrape::Scrape;
 use server_base::admin_api::gravenpb::Finding;

@@ -104,8 +104,7 @@ impl Reader<'_> {
             Some(_) => request.header(headers::STREAM_COMPRESSION, headers::ZSTD),
             None => request,
         };
-        // 0.6.0 takes the form from this request.
-        let request = shared.with_identity(shared.with_stored_form(request));
+        let request = shared.with_identity(request);
         let wire = shared.client.dialer().connect(&url).await?;
         let mut stream = StreamReader::open(wire, &url, request, options.read_timeout).await?;
         if stream.status != 200 {

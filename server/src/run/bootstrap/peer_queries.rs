@@ -106,7 +106,7 @@ pub(in crate::run) fn all<T>(
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// The oldest Graven that may run beside this one.
-const PREVIOUS_RELEASE: &str = "0.6.0";
+const PREVIOUS_RELEASE: &str = "0.7.0";
 const FILE: &str = "release";
 
 /// For a new member. Fails if an older Graven responds at one of the `urls`, or an outdated etcd without

@@ -14,7 +14,6 @@ use api::graven::MemberRecord;
 use facts::own_facts;
 use features::diagnosis::{
     self, Cluster, DEFAULT_SINCE, Observations, PeerProbe, SNAPSHOT_TRANSFER, Trouble, display_name,
-    read_previous_facts,
 };
 use features::usage::Scope;
 use net::front::grpc::Status;
@@ -86,7 +85,6 @@ pub(super) async fn facts_for_peer(member: &Member, request: &HttpRequest) -> Ve
         hide_names(&mut facts);
         hide_rejected_clients(&mut details);
     }
-    diagnosis::add_previous_form(&mut facts);
     [facts.encode_to_vec(), details.encode_to_vec()].concat()
 }
 
@@ -252,8 +250,7 @@ async fn request_facts(member: &Member, id: u64, request: Request) -> Result<Opt
         Err(error) => return Err(other(error.to_string())),
     };
     match (response.status, MemberFacts::decode(&response.body[..])) {
-        (200, Ok(mut facts)) if facts.member_id == id => {
-            read_previous_facts(&mut facts);
+        (200, Ok(facts)) if facts.member_id == id => {
             Ok(Some((facts, MemberDetails::decode(response.body).unwrap_or_default())))
         }
         (200, Ok(facts)) => {

@@ -21,7 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use net::front::http::{HttpRequest, HttpResponse};
 use prost::Message;
 use serde_json::json;
-use server_base::admin_api::gravenpb::{DecodeRequest, ExplainResponse};
+use server_base::admin_api::gravenpb::DecodeRequest;
 use server_base::protojson;
 use subtle::ConstantTimeEq;
 use tokio::net::TcpListener;
@@ -205,19 +205,13 @@ async fn exchange(session: &Session, call: &Call, body: Bytes) -> Result<String,
     let request =
         protojson::read(value.as_deref().unwrap_or(b"{}"), call.request).map_err(Status::invalid_argument)?;
     // Decoding here costs the member nothing.
-    let mut response: Bytes = if call.path == "/gravenpb.Kubernetes/Decode" {
+    let response: Bytes = if call.path == "/gravenpb.Kubernetes/Decode" {
         let request = DecodeRequest::decode(&request[..])
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         features::console::decode(&request).encode_to_vec().into()
     } else {
         send(session, call.path, request.into()).await?
     };
-    if call.path == "/gravenpb.Doctor/Explain"
-        && let Ok(mut explained) = ExplainResponse::decode(&response[..])
-    {
-        explained.members.iter_mut().for_each(features::diagnosis::read_previous_report);
-        response = explained.encode_to_vec().into();
-    }
     let mut json = String::new();
     protojson::write(&response, call.response, &mut json)
         .ok_or_else(|| Status::internal("the member's response is malformed"))?;

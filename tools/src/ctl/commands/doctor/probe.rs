@@ -148,9 +148,7 @@ impl Probe {
             Err(status) => status,
         };
         if !is_about_permission(rejection.message()) {
-            if diagnosis::is_previous_snapshot_error(rejection.message())
-                || self.receives_snapshot(channel).await
-            {
+            if self.receives_snapshot(channel).await {
                 self.diagnosis = Some(Endpoint::ReceivesSnapshot(self.address().to_owned()));
             }
             return Err(connection.rejection().unwrap_or_else(|| CallError::from(rejection).to_string()));
@@ -177,8 +175,7 @@ impl Probe {
     async fn diagnose(&self, channel: &Channel) -> Result<Result<View, Status>, String> {
         let response = self.send(channel, DoctorClient::examine, DiagnoseRequest {}).await?;
         Ok(response.map(|ExamineResponse { diagnosis, details }| {
-            let mut response = diagnosis.unwrap_or_default();
-            response.members.iter_mut().for_each(diagnosis::read_previous_report);
+            let response = diagnosis.unwrap_or_default();
             let header = response.header.unwrap_or_default();
             let (member_id, cluster_id, members) = (header.member_id, header.cluster_id, response.members);
             View { member_id, cluster_id, members, details, findings: response.findings, ..View::default() }
