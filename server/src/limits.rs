@@ -61,6 +61,8 @@ pub(crate) const VIEW_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const MAX_WATCHERS: i64 = if cfg!(test) { 2000 } else { 4 << 20 };
 
 pub(crate) const MAX_LOOPS: usize = 256;
+/// Without `--loops`. Each further loop has its own buffers, and makes the batches of proposals smaller.
+pub(crate) const MAX_DEFAULT_LOOPS: usize = 8;
 
 const _: () = assert!(MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES < u32::MAX as usize);
 // The engine can store any request.

@@ -12,7 +12,7 @@ use super::former_flags::FormerFlag;
 use super::urls::{self, Listener, Url};
 use super::{ConfigError, at_least_one, nonzero, reject};
 use crate::descriptors;
-use crate::limits::{MAX_LOOPS, MAX_REQUEST_BYTES, MIN_RESPONSE_MEMORY_BYTES};
+use crate::limits::{MAX_DEFAULT_LOOPS, MAX_LOOPS, MAX_REQUEST_BYTES, MIN_RESPONSE_MEMORY_BYTES};
 
 const RECOMMENDED_REQUEST_BYTES: usize = 10 * 1024 * 1024;
 const DEFAULT_PROGRESS: Duration = Duration::from_secs(10 * 60);
@@ -45,10 +45,10 @@ pub struct Clients {
     pub progress_interval: Duration,
     /// Settings for plain HTTP.
     pub http: HttpOptions,
-    /// The maximum number of event loops.
+    /// The number of event loops. Each but the first has a thread only while it has connections.
     pub loops: usize,
-    /// `--loops` is set, so connections start the loops, whatever their load.
-    pub(crate) has_forced_loops: bool,
+    /// The threads that long reads may use: one for each core, or for each loop of `--loops`.
+    pub(crate) read_threads: usize,
     /// Whether to serve the console below `/console/`.
     pub console: bool,
     /// The memory budget for responses, at least 16 MiB. With 0 it follows from the memory of the machine or container.
@@ -121,8 +121,8 @@ impl Clients {
                 given => given.max(MIN_PROGRESS),
             },
             http: HttpOptions::from_flags(flags)?,
-            loops: loops(flags, cores)?,
-            has_forced_loops: flags.uint("loops") > 0,
+            loops: given_loops(flags)?.unwrap_or(descriptors::default_loops(cores).min(MAX_DEFAULT_LOOPS)),
+            read_threads: given_loops(flags)?.unwrap_or(descriptors::default_loops(cores)),
             console: flags.bool("console"),
             response_memory_bytes,
             count_requests: flags.bool("count-requests"),
@@ -144,10 +144,10 @@ fn reject_shared_address(clients: &[Listener], http: &[Listener]) -> Result<(), 
     }
 }
 
-fn loops(flags: &Flags, cores: CoreCount) -> Result<usize, ConfigError> {
+fn given_loops(flags: &Flags) -> Result<Option<usize>, ConfigError> {
     match flags.uint("loops") {
-        0 => Ok(descriptors::default_loops(super::cores_for_loops(flags, cores))),
-        n if n <= MAX_LOOPS as u64 => Ok(n as usize),
+        0 => Ok(None),
+        n if n <= MAX_LOOPS as u64 => Ok(Some(n as usize)),
         n => reject(format!("--loops must be at most {MAX_LOOPS} (set to {n})")),
     }
 }

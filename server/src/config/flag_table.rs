@@ -347,7 +347,7 @@ pub const FLAGS: &[Flag] = &[
         "0",
         "Cores to plan threads for; 0 is rejected. Omit the flag to use GOMAXPROCS, or else all cores.",
     ),
-    own("loops", Uint, "0", "Network threads; 0 follows the load, up to one per core."),
+    own("loops", Uint, "0", "Network threads; 0 means one per core, up to 8."),
     own(
         "auto-compaction-before-quota",
         Bool,

@@ -137,7 +137,9 @@ impl Member {
     /// The call's client has left, or its time is over. A write that was not yet proposed is never applied.
     pub(crate) fn abandon(&self, method: Method, call: CallId) {
         self.cancellations.cancel(call);
-        self.remove_jobs(call);
+        self.reads.remove(call);
+        self.handles.fetch.cancel(call);
+        self.handles.budget.release(call);
         // This may wake raft's thread, which a range does not need.
         if !matches!(method, Method::Range | Method::RangeStream) {
             self.withdraw_write(call);
@@ -150,24 +152,11 @@ impl Member {
         cancellation: Cancellation,
         rest: impl FnOnce(&Arc<Member>) + Send + 'static,
     ) {
-        let call = cancellation.call();
-        self.continuations.post(call.loop_id(), move |member| {
+        self.continuations.post(cancellation.call().loop_id(), move |member| {
             fault!(CancellationFault::ResumesCall, return rest(member));
-            if cancellation.is_canceled() {
-                return;
-            }
-            rest(member);
-            // If the connection has moved, another loop may have abandoned the call before `rest` queued its work.
-            if cancellation.is_canceled() {
-                member.remove_jobs(call);
-                member.withdraw_write(call);
+            if !cancellation.is_canceled() {
+                rest(member);
             }
         });
-    }
-
-    fn remove_jobs(&self, call: CallId) {
-        self.reads.remove(call);
-        self.handles.fetch.cancel(call);
-        self.handles.budget.release(call);
     }
 }

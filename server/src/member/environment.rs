@@ -44,7 +44,7 @@ pub(crate) trait Environment: Send + Sync {
         self.run_blocking(work);
     }
 
-    /// Without this limit there is a read thread for each loop. A CPU quota may allow fewer cores than there are loops.
+    /// With `None` there is a read thread for each loop.
     fn max_read_threads(&self) -> Option<usize> {
         None
     }

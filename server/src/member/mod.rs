@@ -119,7 +119,7 @@ impl Member {
         let ids = RequestIds::new(handles.member_id, environment.unix_time());
         let log_disk = LogDisk::new(raft.log_writes, Arc::clone(&handles.clock));
         let cancellations = Cancellations::default();
-        let read_threads = inbox.loops().min(environment.max_read_threads().unwrap_or(usize::MAX));
+        let read_threads = environment.max_read_threads().unwrap_or(inbox.loops());
         Member {
             writes: WriteState::new(raft.proposer, ids, inbox.loops()),
             reads: ReadState::new(raft.reads, SnapshotSlots::default(), read_threads),

@@ -20,10 +20,11 @@ use state::memory::{self, MemoryFollower};
 use tracing::info;
 
 use super::auto_join::{Admission, AutoJoin};
+use super::cpu_monitor::CpuMonitor;
 use super::force_requests::ForceRequests;
 use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
-use super::periodic_thread::{CpuMonitor, PeriodicThread};
+use super::periodic_thread::PeriodicThread;
 use super::repair::PeersFileWriter;
 use super::replica_file::ReplicaFile;
 use super::storage::{Opened, add_paths, prepare_replay};
@@ -165,7 +166,7 @@ pub(super) fn assemble(
     let environment = Box::new(ServerEnvironment {
         peers: Some(links.peers.clone()),
         witness_host: Some(Arc::new(ServerWitnessHost::new(config.witness.clone(), &data_dir)?)),
-        max_read_threads: (!config.clients.has_forced_loops).then_some(config.cores.get()),
+        max_read_threads: Some(config.clients.read_threads),
     });
     let replica_path = ReplicaFile::path(&data_dir)?;
     let start_raft = |mut machine: Applier, handles: &Handles| {

@@ -4,6 +4,7 @@ mod assembly;
 mod auto_join;
 mod bootstrap;
 mod continuous_backup;
+mod cpu_monitor;
 mod diagnostic_record;
 mod duplicate;
 mod embedded;
@@ -217,12 +218,6 @@ impl Server {
         };
         let unsent_bytes = assembled.member.handles.budget.limit();
         let options = Options { tracer, unsent_bytes, ..sockets::options(config) };
-        let test_moves = std::env::var("GRAVEN_TEST_MOVES").ok().filter(|_| cfg!(debug_assertions));
-        let loops = match test_moves.and_then(|turns| turns.parse().ok()) {
-            _ if config.clients.has_forced_loops => loops,
-            Some(turns) => loops.moving_connections(turns),
-            None => loops.following_load(),
-        };
         let loops = loops.start(options, Vec::new(), Arc::new(router), assembled.member.metrics().front())?;
         Ok(Server {
             loops,

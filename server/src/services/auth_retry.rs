@@ -6,10 +6,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use net::front::grpc::{
-    self, Call, CallTimer, Frame, Metadata, Method, MovedStream, Outcome, Status, Stream, StreamOut,
-    StreamWaker, Timeout,
+    self, Call, CallTimer, Frame, Metadata, Method, Outcome, Status, Stream, StreamOut, StreamWaker, Timeout,
 };
-use net::front::loops::LoopId;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -164,17 +162,5 @@ impl Stream for BufferedStream {
         let Some(input) = self.buffered.pop_front() else { return self.stream.wake(out) };
         self.forward(input, out);
         self.waker.wake();
-    }
-
-    fn can_move(&self) -> bool {
-        self.stream.can_move()
-    }
-
-    fn depart(self: Box<Self>, to: LoopId) -> MovedStream {
-        let BufferedStream { stream, result, buffered, buffered_bytes, waker } = *self;
-        let stream = stream.depart(to);
-        Box::new(move || {
-            Box::new(BufferedStream { stream: stream(), result, buffered, buffered_bytes, waker })
-        })
     }
 }

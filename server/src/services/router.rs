@@ -108,7 +108,7 @@ impl Router {
         begin: Begin<M, F>,
     ) -> Box<dyn Stream> {
         let handler = MultiStepCall::new(self, call, waker, begin);
-        StreamAdmission::new(&self.member, call).wrap(no_validation, |_| Access::Open, handler, None)
+        StreamAdmission::new(&self.member, call).guard(no_validation, |_| Access::Open, handler)
     }
 }
 

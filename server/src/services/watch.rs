@@ -5,7 +5,6 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use engine::{End, KeyRange};
 use net::front::grpc::{Status, StreamOut};
-use net::front::loops::LoopId;
 use state::auth::Access;
 
 use super::admission::{Handler, PermissionCheck};
@@ -53,9 +52,5 @@ impl Handler<WatchRequest> for WatchStream {
 
     fn wake(&mut self, out: &mut StreamOut<'_>) {
         self.advance(out);
-    }
-
-    fn depart(&mut self, to: LoopId) {
-        self.move_to(to);
     }
 }

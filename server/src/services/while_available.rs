@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use net::front::grpc::{self, Frame, Method, MovedStream, Status, Stream, StreamOut, StreamWaker};
-use net::front::loops::LoopId;
+use net::front::grpc::{self, Frame, Method, Status, Stream, StreamOut, StreamWaker};
 
 use crate::Member;
 
@@ -76,16 +75,6 @@ impl Stream for WhileAvailable {
             Some(status) => out.finish(status),
             None => self.stream.wake(out),
         }
-    }
-
-    fn can_move(&self) -> bool {
-        self.stream.can_move()
-    }
-
-    fn depart(self: Box<Self>, to: LoopId) -> MovedStream {
-        let WhileAvailable { stream, condition } = *self;
-        let stream = stream.depart(to);
-        Box::new(move || Box::new(WhileAvailable { stream: stream(), condition }))
     }
 }
 

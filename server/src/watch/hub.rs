@@ -61,10 +61,6 @@ pub(crate) struct Hub {
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) fetch: Arc<FetchThreads>,
     pub(super) router: Router,
-    /// Held while the apply stage routes. Only a move waits for it.
-    routing: Mutex<()>,
-    /// One stream moves at a time, because that locks two loops.
-    pub(super) moving: Mutex<()>,
     loops: Box<[HubLoop]>,
     numbers: AtomicU64,
 }
@@ -75,7 +71,7 @@ pub(crate) struct Hub {
 struct HubLoop {
     /// The events that this loop has sent.
     events: AtomicU64,
-    /// Locked only on the loop's own thread, for a move, and for a report of the clients.
+    /// Locked only on the loop's own thread, and for a report of the clients.
     state: Mutex<LoopState>,
 }
 
@@ -112,8 +108,6 @@ impl Hub {
             budget,
             fetch,
             router: Router::new(&inbox),
-            routing: Mutex::default(),
-            moving: Mutex::default(),
             loops,
             numbers: AtomicU64::new(0),
         }
@@ -128,9 +122,10 @@ impl Hub {
         self.routing(|router| router.route(batch));
     }
 
-    pub(super) fn routing<T>(&self, work: impl FnOnce(&Router) -> T) -> T {
-        let _guards = (lock(&self.routing), base::threads::WakeBatch::begin());
-        work(&self.router)
+    /// The loops are woken when `work` has ended.
+    fn routing(&self, work: impl FnOnce(&Router)) {
+        let _wakes = base::threads::WakeBatch::begin();
+        work(&self.router);
     }
 
     /// A snapshot or a very large batch has advanced the store to `revision`, so watchers read their missing events from
@@ -294,7 +289,6 @@ impl Hub {
     /// revisions at most.
     pub(crate) fn for_each_stream(&self, mut each: impl FnMut(CallId, u64, (u64, u64))) {
         let next = self.reader.view().revision() + 1;
-        let _moving = lock(&self.moving);
         for hub_loop in &*self.loops {
             for stream in lock(&hub_loop.state).streams.values() {
                 let behind = stream.unsynced_watchers().filter(|(_, watcher)| watcher.next < next);

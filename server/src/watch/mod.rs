@@ -32,7 +32,7 @@
 //!
 //! In these cases the client is not at fault, so a compaction leaves the watcher its history (`compaction`).
 //!
-//! Except for moves, only a loop's thread uses its watchers. A batch is posted only to loops that may watch one of
+//! Only a loop's thread uses its watchers. A batch is posted only to loops that may watch one of
 //! its keys (`router`). Each of them holds one reference to it, and encodes an event once for all its watchers, so
 //! loops write nothing that they share for an event or a delivery.
 //!

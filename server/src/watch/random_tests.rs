@@ -260,53 +260,6 @@ fn run_on_many_loops(seed: u64) {
     client.check();
 }
 
-#[test]
-fn a_stream_that_moves_gets_each_event_once_and_in_order() {
-    use WatchFault::{MoveDoublesEvents, MoveLeavesPosts, MoveSkipsAhead};
-    let search = || (0..sized(60, 1000)).for_each(run_with_moves);
-    search();
-    for fault in [MoveLeavesPosts, MoveDoublesEvents, MoveSkipsAhead] {
-        let run = std::thread::spawn(move || {
-            fault.plant();
-            search();
-        });
-        assert!(run.join().is_err(), "{fault:?} was not found");
-    }
-}
-
-/// Three streams move among three loops. Routing lags behind the store, and each loop behind routing.
-fn run_with_moves(seed: u64) {
-    println!("seed {seed}");
-    let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    let mut h = Harness::with_loops(usize::MAX, 3);
-    let streams = [(); 3].map(|()| h.open());
-    let mut client = Client::default();
-    for step in 1..150 {
-        let (stream, any_loop) = (rng.random_range(0..3), LoopId(rng.random_range(0..3)));
-        match rng.random_range(0..14) {
-            0 | 1 => watch(&mut rng, &mut h, stream, step, &mut client),
-            2..=4 => {
-                h.put_all(&some_keys(&mut rng, 0.5), b"x");
-                h.make_visible();
-            }
-            5 | 6 => _ = h.route(),
-            7 => h.hub.deliver_posts(any_loop),
-            8 => h.request(stream, &progress()),
-            9 | 10 => {
-                h.now += Duration::from_secs(661);
-                h.wake(stream);
-            }
-            _ => h.move_to(stream, any_loop),
-        }
-        receive(&mut h, &streams, &mut client);
-    }
-    h.publish();
-    h.turn();
-    receive(&mut h, &streams, &mut client);
-    client.check();
-    assert!((0..3).all(|at| h.hub.state(LoopId(at)).await_progress.is_empty()), "a notification still waits");
-}
-
 fn receive(h: &mut Harness, streams: &[usize], client: &mut Client) {
     client.history.extend(h.take_log());
     for stream in streams {

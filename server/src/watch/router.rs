@@ -93,7 +93,7 @@ impl Router {
         }
     }
 
-    pub(super) fn routed(&self) -> i64 {
+    fn routed(&self) -> i64 {
         self.routed.0.load(Ordering::Acquire)
     }
 

@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use base::mutants::fault;
-use base::threads::lock;
 use bytes::Bytes;
 use engine::{KeyRange, View};
 use net::front::grpc::{Code, Status, StreamOut};
@@ -82,12 +81,6 @@ impl WatchStream {
         let mut state = self.hub.state(self.id);
         let stream = state.streams.get_mut(&self.number).expect("the stream is registered while it lives");
         update(&mut stream.client);
-    }
-
-    pub(crate) fn move_to(&mut self, to: LoopId) {
-        if to != self.id {
-            self.hub.move_stream(self.number, std::mem::replace(&mut self.id, to), to);
-        }
     }
 
     pub(crate) fn request(&mut self, request: WatchRequest, out: &mut StreamOut<'_>) {
@@ -392,46 +385,5 @@ impl Drop for WatchStream {
         }
         self.hub.counters.lagging.fetch_sub(stream.unsynced.len() as i64, Ordering::Relaxed);
         self.hub.counters.streams.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-/// Moves a stream to another loop. Its watchers stay synced, so they need no history that a compaction could remove.
-///
-/// The ranges are first routed to both loops. The stream takes the events that were posted to the old loop until then,
-/// and gets the later ones on the new loop. An event that reaches both is below the cursor the second time.
-impl Hub {
-    /// Call it on the thread of `from`.
-    pub(super) fn move_stream(&self, number: u64, from: LoopId, to: LoopId) {
-        let _moving = lock(&self.moving);
-        // The new loop handles no post until it has the stream.
-        let mut new = self.state(to);
-        self.state(from).streams[&number]
-            .watchers
-            .values()
-            .for_each(|watcher| self.router.add(to, &watcher.range));
-        // A batch that is being routed may have missed these ranges.
-        let routed = self.routing(|router| router.routed());
-        fault!(WatchFault::MoveLeavesPosts, self.router.drain(from, drop));
-        self.deliver_posts(from);
-
-        let mut old = self.state(from);
-        let mut stream = old.streams.remove(&number).expect("the stream is registered while it lives");
-        old.await_progress.remove(&number);
-        if !stream.watchers.is_empty() {
-            // A loop's first watcher may have advanced it past batches that are not routed yet.
-            let seen = old.seen.max(routed);
-            fault!(WatchFault::MoveSkipsAhead, let seen = seen.max(new.seen));
-            new.seen = if new.index.is_empty() { seen } else { new.seen.min(seen) };
-        }
-        for (watch_id, watcher) in &mut stream.watchers {
-            old.index.unregister(&watcher.range, watcher.registration);
-            self.router.remove(from, &watcher.range);
-            watcher.registration = new.index.register(&watcher.range, (number, *watch_id));
-            fault!(WatchFault::MoveDoublesEvents, continue);
-            watcher.open = None;
-        }
-        stream.loop_id = to;
-        stream.waker.wake();
-        new.streams.insert(number, stream);
     }
 }

@@ -91,10 +91,6 @@ impl Harness {
         self.streams.len() - 1
     }
 
-    pub(super) fn move_to(&mut self, stream: usize, to: LoopId) {
-        self.streams[stream].stream.move_to(to);
-    }
-
     pub(super) fn close(&mut self, stream: usize) {
         self.streams.remove(stream);
     }

@@ -33,8 +33,8 @@ pub mod grpc {
     pub use crate::front::call::{
         Call, CallId, CallLog, CallRecord, CallTimer, Cancellation, Cancellations, Claim, Code,
         ConnectionObserver, Frame, FrameBuilder, Kind, LARGE_RESPONSE_BYTES, MemoryBudget, Metadata, Method,
-        MovedObserver, MovedStream, NestedStream, NewCall, NewConnection, OVERDRAFT_FACTOR, OnResponse,
-        Outcome, PieceSource, Reservation, Services, Status, Stream, StreamOut, StreamWaker, Timeout,
+        MovedObserver, NestedStream, NewCall, NewConnection, OVERDRAFT_FACTOR, OnResponse, Outcome,
+        PieceSource, Reservation, Services, Status, Stream, StreamOut, StreamWaker, Timeout,
     };
 }
 

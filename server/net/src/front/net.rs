@@ -105,9 +105,8 @@ impl NetStream {
         }
     }
 
-    /// Lets another runtime poll the socket. It registers a duplicate, so that an error changes nothing.
-    pub(crate) fn register_with(&mut self, runtime: &tokio::runtime::Handle) -> io::Result<()> {
-        let _context = runtime.enter();
+    /// Replaces the socket with a duplicate that the current runtime polls.
+    fn register_duplicate(&mut self) -> io::Result<()> {
         match self {
             NetStream::Tcp(socket) => {
                 *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?
@@ -115,8 +114,8 @@ impl NetStream {
             NetStream::Unix(socket) => {
                 *socket = UnixStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?
             }
-            NetStream::Tls(stream) => stream.get_mut().0.register_with(runtime)?,
-            NetStream::Revocable(inner) => inner.socket.register_with(runtime)?,
+            NetStream::Tls(stream) => stream.get_mut().0.register_duplicate()?,
+            NetStream::Revocable(inner) => inner.socket.register_duplicate()?,
         }
         Ok(())
     }
@@ -124,7 +123,7 @@ impl NetStream {
     /// Lets this thread poll the socket, because the thread that did is blocked. After an error it closes the connection.
     pub(crate) fn register_here(&mut self) {
         fault!(FreezeFault::KeepsOldRegistration, return);
-        if let Err(error) = self.register_with(&tokio::runtime::Handle::current()) {
+        if let Err(error) = self.register_duplicate() {
             tracing::warn!(%error, "closing a connection that cannot leave a blocked thread");
             // This fails if the client has closed it already.
             let _ = SockRef::from(&*self).shutdown(Shutdown::Both);

@@ -54,7 +54,7 @@ pub struct FakeStreamClient {
 impl FakeStreamClient {
     /// Creates a stream that has backpressure at `buffer_limit` unsent bytes.
     pub fn new(buffer_limit: usize) -> FakeStreamClient {
-        let target = WakeTarget::new(Inboxes::new(1), LoopId(0), call(0));
+        let target = WakeTarget::new(Inboxes::new(1)[0].clone(), call(0));
         let state = StreamState { buffer_limit, ..StreamState::default() };
         FakeStreamClient { waker: StreamWaker { target }, state }
     }

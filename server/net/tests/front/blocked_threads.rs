@@ -83,25 +83,6 @@ async fn connections_timers_posts_and_listeners_are_served() {
 }
 
 #[tokio::test]
-async fn a_connection_that_moves_to_a_blocked_loop_is_served() {
-    // The second connection is due to move just after the first one has blocked its loop, before that gets a new thread.
-    const TURNS: u32 = 400;
-    let mut server = start(Loops::prepare(2).moving_connections(TURNS));
-    let mut writer = Client::open(server.address).await;
-    assert_eq!(writer.unary(RANGE, b"first").await.messages, ["first"]);
-    let mut mover = Client::open(server.address).await;
-    for _ in 0..TURNS - 20 {
-        assert_eq!(mover.unary(RANGE, b"before").await.messages, ["before"]);
-    }
-    let BlockedCall { id, response, release } = block(&mut server, &mut writer).await;
-    for _ in 0..TURNS {
-        assert_eq!(mover.unary(RANGE, b"after").await.messages, ["after"]);
-    }
-    complete(&server, id, response).await;
-    drop(release);
-}
-
-#[tokio::test]
 async fn work_that_cannot_block_runs_inline_without_a_standby() {
     let server = start(Loops::prepare(1));
     *server.echo.may_block.lock().unwrap() = false;

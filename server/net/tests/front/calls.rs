@@ -101,6 +101,32 @@ async fn a_loop_starts_only_when_all_others_have_connections() {
 }
 
 #[tokio::test]
+async fn a_new_connection_goes_to_the_loop_with_the_fewest() {
+    use net::front::loops::{Loops, Security};
+
+    let mut server = Server::with_loops(Loops::prepare(3), Security::Plain, |_| {}, Protocols::EVERYTHING);
+    let connect = async |server: &mut Server| {
+        let mut client = Client::open(server.address).await;
+        let call = client.call(HOLD, b"", true).await;
+        (server.held().await.loop_id().0, client, call)
+    };
+    let mut clients = Vec::new();
+    for _ in 0..9 {
+        clients.push(connect(&mut server).await);
+    }
+    // Loop 1 keeps one of its three connections.
+    for (_, client, _) in clients.extract_if(2.., |(at, ..)| *at == 1) {
+        client.connection.abort();
+    }
+    let have_closed = async || Ok(server.counters.totals().1[2] == 7);
+    harness::test_support::until("two connections have closed", have_closed).await.unwrap();
+    for expected in [1, 1, 0, 1, 2] {
+        clients.push(connect(&mut server).await);
+        assert_eq!(clients.last().unwrap().0, expected);
+    }
+}
+
+#[tokio::test]
 async fn a_loop_without_connections_ends_and_loses_no_post() {
     use net::front::loops::{Loops, Security};
 

@@ -11,8 +11,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use harness::test_support::{MetricsPage, Port, until};
 use net::front::Counters;
 use net::front::grpc::{
-    Call, CallId, Code, Frame, Metadata, Method, MovedStream, Outcome, PERMISSION_DENIED, Services, Status,
-    Stream, StreamOut, StreamWaker, TIMEOUT, Timeout,
+    Call, CallId, Code, Frame, Metadata, Method, Outcome, PERMISSION_DENIED, Services, Status, Stream,
+    StreamOut, StreamWaker, TIMEOUT, Timeout,
 };
 use net::front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use net::front::loops::{
@@ -366,14 +366,6 @@ impl EchoStream {
 }
 
 impl Stream for EchoStream {
-    fn can_move(&self) -> bool {
-        self.method != Method::Observe
-    }
-
-    fn depart(self: Box<Self>, _: LoopId) -> MovedStream {
-        Box::new(move || self)
-    }
-
     fn message(&mut self, message: Bytes, out: &mut StreamOut<'_>) {
         if self.method == Method::LeaseKeepAlive {
             let request = api::etcdserverpb::LeaseKeepAliveRequest::decode(message).expect("valid");

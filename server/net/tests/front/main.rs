@@ -15,7 +15,6 @@ mod headers;
 mod http1;
 mod isolation;
 mod message_frames;
-mod moves;
 mod pauses;
 mod plain_http2;
 mod raw;

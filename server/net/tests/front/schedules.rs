@@ -1,8 +1,6 @@
-//! Loops that end, wake each other and pass connections on, under seeded schedules. The product's own source files are
-//! compiled against the scheduler's atomics and locks. The scheduler reports what is lost as a deadlock.
+//! Loops that end and wake each other, under seeded schedules. The product's own source file is
+//! compiled against the scheduler's atomics. The scheduler reports what is lost as a deadlock.
 
-#[path = "../../src/front/call/inbox/directory.rs"]
-mod directory;
 #[path = "../../src/front/call/inbox/parking.rs"]
 #[expect(dead_code, reason = "no thread is replaced here")]
 mod parking;
@@ -15,11 +13,8 @@ use base::mutants::{DriverFault, LoopFault, plant_fault};
 use base::threads::WakeRelay;
 use futures_util::FutureExt as _;
 use harness::test_size::sized;
-use net::front::loops::LoopId;
 use shuttle::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use shuttle::sync::{Mutex, MutexGuard, mpsc};
 
-use self::directory::Directory;
 use self::parking::{Parking, Relay};
 
 const LOOPS: usize = 16;
@@ -86,52 +81,6 @@ fn relay_wakes() {
     relay.start();
 }
 
-enum Item {
-    /// With its remaining moves, and the calls that are complete.
-    Connection(usize, Vec<usize>),
-    /// With its call, and how often it was forwarded.
-    Completion(usize, usize),
-    Stop,
-}
-
-/// A connection moves among three loops, while each of them gets the completion of one of its calls.
-fn move_with_calls() {
-    const MOVES: usize = 5;
-    let directory = Arc::<Directory>::default();
-    let number = directory.open(LoopId(0));
-    let (inboxes, receivers): (Vec<_>, Vec<_>) = (0..3).map(|_| mpsc::channel()).unzip();
-    inboxes[0].send(Item::Connection(MOVES, Vec::new())).unwrap();
-    for (at, inbox) in receivers.into_iter().enumerate() {
-        let (directory, inboxes, mut here) = (directory.clone(), inboxes.clone(), None);
-        shuttle::thread::spawn(move || {
-            let send = |to: LoopId, item| inboxes[to.index()].send(item).unwrap();
-            loop {
-                match (inbox.recv().unwrap(), &mut here) {
-                    (Item::Connection(0, complete), here) => *here = Some(complete),
-                    (Item::Connection(moves, complete), _) => {
-                        let to = LoopId((at as u16 + 1) % 3);
-                        directory.record_move(number, to, || send(to, Item::Connection(moves - 1, complete)));
-                    }
-                    (Item::Completion(call, _), Some(complete)) => complete.push(call),
-                    // Each forward reaches a later loop of the connection, so this one would circle forever.
-                    (Item::Completion(_, hops), None) if hops > MOVES => {}
-                    (Item::Completion(call, hops), None) => {
-                        send(directory.find(number).unwrap(), Item::Completion(call, hops + 1))
-                    }
-                    (Item::Stop, _) => return,
-                }
-                if let Some(mut complete) = here.take_if(|complete| complete.len() == 3) {
-                    complete.sort_unstable();
-                    assert_eq!(complete, [0, 1, 2]);
-                    directory.close(number);
-                    (0..3).for_each(|to| send(LoopId(to), Item::Stop));
-                }
-            }
-        });
-    }
-    (0..3).for_each(|call| inboxes[call].send(Item::Completion(call, 0)).unwrap());
-}
-
 /// No schedule fails, until the fault is planted.
 #[expect(clippy::print_stdout, reason = "a failed test shows its seed")]
 fn check(scenario: fn(), plant: fn()) {
@@ -154,9 +103,4 @@ fn no_schedule_leaves_an_item_with_an_ended_loop() {
 #[test]
 fn no_schedule_leaves_a_loop_waiting_for_a_blocked_one() {
     check(relay_wakes, || LoopFault::ReliesOnRunningLoop.plant());
-}
-
-#[test]
-fn no_schedule_loses_or_doubles_a_completion_of_a_moving_connection() {
-    check(move_with_calls, || LoopFault::RecordsMoveLate.plant());
 }

@@ -42,12 +42,11 @@ pub(crate) struct ReadState {
 }
 
 impl ReadState {
-    /// `loops` is the number of event loops that can run at once. It sizes the read threads.
-    pub(crate) fn new(raft_reads: Reads, snapshots: SnapshotSlots, loops: usize) -> ReadState {
+    pub(crate) fn new(raft_reads: Reads, snapshots: SnapshotSlots, read_threads: usize) -> ReadState {
         ReadState {
             raft_reads,
             waiting_calls: WaitingCalls::default(),
-            threads: ReadThreads::new(loops),
+            threads: ReadThreads::new(read_threads),
             space: SpaceWorker::default(),
             hash_jobs: CallQueue::new(base::threads::jobs(), MAX_HASHES),
             snapshots,

@@ -31,7 +31,7 @@ const MAX_BATCHED_READS: usize = 1024;
 
 pub(super) struct LoopBatches(Box<[LoopBatch]>);
 
-/// Another loop locks it only to cancel a call whose connection has moved.
+/// Aligned so that the locks of two loops do not share a cache line.
 #[repr(align(128))]
 struct LoopBatch(Mutex<Batch>);
 

@@ -4,8 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use net::front::grpc::{Call, CallId, Frame, Metadata, MovedStream, Status, Stream, StreamOut};
-use net::front::loops::LoopId;
+use net::front::grpc::{Call, CallId, Frame, Metadata, Status, Stream, StreamOut};
 use state::auth::Access;
 
 use super::Decode;
@@ -36,9 +35,6 @@ pub(in crate::services) trait Handler<M> {
     fn answered(&mut self, _: Result<Frame, Status>, _: &mut StreamOut<'_>) {}
 
     fn wake(&mut self, out: &mut StreamOut<'_>);
-
-    /// The stream leaves its loop, on whose thread this runs.
-    fn depart(&mut self, _to: LoopId) {}
 }
 
 pub(in crate::services) struct StreamAdmission {
@@ -46,7 +42,6 @@ pub(in crate::services) struct StreamAdmission {
     metadata: Metadata,
     common_name: Option<Box<str>>,
     id: CallId,
-    loop_id: LoopId,
     method: &'static str,
     address: Option<IpAddr>,
 }
@@ -58,7 +53,6 @@ impl StreamAdmission {
             metadata: call.metadata.clone(),
             common_name: call.common_name.map(Box::from),
             id: call.id,
-            loop_id: call.id.loop_id(),
             method: call.method.name(),
             address: call.address,
         }
@@ -69,27 +63,14 @@ impl StreamAdmission {
         self,
         check: fn(&M) -> Result<(), Status>,
         access: fn(&M) -> Access<'_>,
-        handler: impl Handler<M> + Send + 'static,
-    ) -> Box<dyn Stream> {
-        self.wrap(check, access, handler, Some(|stream| Box::new(move || stream)))
-    }
-
-    /// Like `guard`. Without `depart`, the stream keeps its connection on its loop.
-    pub(in crate::services) fn wrap<M: Decode + 'static, H: Handler<M> + 'static>(
-        self,
-        check: fn(&M) -> Result<(), Status>,
-        access: fn(&M) -> Access<'_>,
-        handler: H,
-        depart: Option<Depart<M, H>>,
+        handler: impl Handler<M> + 'static,
     ) -> Box<dyn Stream> {
         let (revocations, caller) = (self.member.authorizer().revocations(), Caller::default());
-        Box::new(AdmittedStream { admission: self, check, access, handler, caller, revocations, depart })
+        Box::new(AdmittedStream { admission: self, check, access, handler, caller, revocations })
     }
 }
 
-type Depart<M, H> = fn(Box<AdmittedStream<M, H>>) -> MovedStream;
-
-pub(in crate::services) struct AdmittedStream<M, H> {
+struct AdmittedStream<M, H> {
     admission: StreamAdmission,
     check: fn(&M) -> Result<(), Status>,
     access: fn(&M) -> Access<'_>,
@@ -98,7 +79,6 @@ pub(in crate::services) struct AdmittedStream<M, H> {
     caller: Caller,
     /// The authorizer's count of revocations at the last recheck.
     revocations: u64,
-    depart: Option<Depart<M, H>>,
 }
 
 impl<M, H: Handler<M>> AdmittedStream<M, H> {
@@ -127,8 +107,8 @@ impl<M: Decode, H: Handler<M>> Stream for AdmittedStream<M, H> {
             return out.finish(status);
         }
         self.recheck(out);
-        let StreamAdmission { member, metadata, common_name, id, loop_id, method, address } = &self.admission;
-        let credentials = Credentials::new(metadata, common_name.as_deref(), *loop_id, out.now());
+        let StreamAdmission { member, metadata, common_name, id, method, address } = &self.admission;
+        let credentials = Credentials::new(metadata, common_name.as_deref(), id.loop_id(), out.now());
         match member.authorizer().admit(credentials, (self.access)(&request), member.reader()) {
             Ok(caller) => {
                 self.handler.admitted(&caller);
@@ -158,15 +138,5 @@ impl<M: Decode, H: Handler<M>> Stream for AdmittedStream<M, H> {
     fn wake(&mut self, out: &mut StreamOut<'_>) {
         self.recheck(out);
         self.handler.wake(out);
-    }
-
-    fn can_move(&self) -> bool {
-        self.depart.is_some()
-    }
-
-    fn depart(mut self: Box<Self>, to: LoopId) -> MovedStream {
-        self.admission.loop_id = to;
-        self.handler.depart(to);
-        self.depart.expect("the stream can move")(self)
     }
 }

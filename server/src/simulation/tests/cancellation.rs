@@ -478,25 +478,6 @@ fn planted_faults_of_cancellation_are_found() {
     }
 }
 
-/// After its connection has moved, a call ends on another loop than the one that resumes it.
-#[test]
-fn a_write_that_is_canceled_while_it_resumes_does_not_wait_on() {
-    let cluster = &mut cluster(1);
-    let member = Arc::clone(&cluster.world.process(1).member);
-    member.handles.memory.set(Overfull, false);
-    let call = front::testing::call(1);
-    let (sender, waited) = mpsc::channel();
-    member.resume_on_loop(member.cancellation(call), move |member| {
-        member.abandon(Method::Put, call);
-        let waiter = member.waiter(Ticket::Call(call), Operation::Put);
-        let request = put_request("key", "").encode_to_vec();
-        member.propose_deferred(waiter, &Caller::default(), Operation::Put, &request);
-        sender.send(member.is_waiting_for_room(call)).unwrap();
-    });
-    member.drain_posts(call.loop_id(), &mut BytesMut::new());
-    assert_eq!((waited.try_recv(), member.is_waiting_for_room(call)), (Ok(true), false));
-}
-
 #[test]
 fn a_canceled_hash_leaves_the_queue() {
     let cluster = &mut cluster(1);

@@ -3,8 +3,6 @@
 //! - The clouds' metadata endpoints are a closed port on loopback, so a program without keys never gets the machine's.
 //! - `GOMAXPROCS` selects the write mode. Unlike `--cores`, it is accepted by etcd, by all releases and by the proxies,
 //!   and it holds beside a configuration file.
-//! - `GRAVEN_TEST_MOVES` makes a debug build start a loop for each connection, and move those often. The scripts do
-//!   not set it, so there the loops follow the load.
 
 use std::ffi::OsStr;
 use std::num::NonZero;
@@ -74,7 +72,5 @@ pub fn with_memory_limit(wrapper: &[String], command: &Command) -> Command {
 
 fn variables() -> impl Iterator<Item = (&'static str, String)> {
     let endpoints = include_str!("../../metadata.env").lines().filter_map(|line| line.split_once('='));
-    endpoints
-        .map(|(name, value)| (name, value.to_owned()))
-        .chain([("GOMAXPROCS", cores().to_string()), ("GRAVEN_TEST_MOVES", "16".to_owned())])
+    endpoints.map(|(name, value)| (name, value.to_owned())).chain([("GOMAXPROCS", cores().to_string())])
 }

@@ -115,8 +115,6 @@ impl Setup {
             let port = Port::reserve()?;
             member.set_flag(&format!("--listen-metrics-urls=http://{}", port.address()));
             member.set_flag(&format!("--cores={}", case.cores));
-            // The loops follow the load, as those of users do.
-            member.environment.push(("GRAVEN_TEST_MOVES".into(), String::new()));
             let fault = case.fault.map(|fault| format!("FreezeFault::{fault:?}"));
             member.environment.extend(fault.map(|fault| ("GRAVEN_TEST_FAULT".into(), fault)));
             metrics_ports.push(port);

@@ -102,8 +102,6 @@ pub enum CancellationFault {
 pub enum LoopFault {
     /// A loop that is already running is expected to wake further ones.
     ReliesOnRunningLoop,
-    /// A connection's new loop is recorded after the connection was sent, when it may have moved again.
-    RecordsMoveLate,
 }
 
 /// Faults of the routing of watch events.
@@ -117,12 +115,6 @@ pub enum WatchFault {
     LeavesLoopWaiting,
     /// A loop leaves the filter with the first of its watchers that share a bucket.
     ClearsSharedBucket,
-    /// A stream moves without the events that are still posted to its old loop.
-    MoveLeavesPosts,
-    /// A stream that moves gets an event from both loops.
-    MoveDoublesEvents,
-    /// A stream that moves takes over a revision of its new loop that is not routed yet.
-    MoveSkipsAhead,
 }
 
 // Bugs that the histories of operators' mistakes (`server/src/simulation/mistakes`) or the tests of forcing must find.

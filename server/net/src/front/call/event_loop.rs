@@ -16,14 +16,15 @@ use tokio::time::{sleep_until, timeout};
 use super::batch::Batch;
 use super::connection_bytes::UnsentBytes;
 use super::counters::{Counters, GrpcShard};
+use super::idle_buffers::WorkMeter;
 use super::inbox::{Completion, Inbox, InboxContents, InboxItem, Inboxes, LoopId};
 use super::method::Method;
 use super::observer::ConnectionObserver;
 use super::options::Options;
 use super::service::{CallId, Services};
-use super::single_client::{SingleClientDetector, Standby};
+use super::single_client::SingleClientDetector;
+use super::standby::Standby;
 use super::turn::Rounds;
-use super::work::{ConnectionWork, LoopWork};
 use crate::front::listener::IncomingConnection;
 use crate::front::net::Origin;
 use crate::http2::server::{Connection as Protocol, Fields};
@@ -39,10 +40,8 @@ pub(crate) struct EventLoop {
     pub(crate) arena: RefCell<BytesMut>,
     pub(crate) buffers: RefCell<Buffers>,
     /// By the number of their connection.
-    pub(super) mailboxes: RefCell<Vec<Option<Rc<Mailbox>>>>,
-    pub(super) work: LoopWork,
-    /// For tests: each connection moves after this many turns.
-    pub(crate) turns_between_moves: Option<u32>,
+    mailboxes: RefCell<Vec<Option<Rc<Mailbox>>>>,
+    pub(super) work: WorkMeter,
     spare: RefCell<InboxContents>,
     new_connections: RefCell<Vec<IncomingConnection>>,
     pub(super) generation: Cell<u32>,
@@ -65,9 +64,6 @@ pub(crate) struct Mailbox {
     pub(crate) waker: ConnectionWaker,
     /// Set by the first call.
     pub(crate) observer: OnceCell<Option<Rc<dyn ConnectionObserver>>>,
-    pub(super) work: ConnectionWork,
-    /// The loop to which the connection should move, and since when.
-    pub(super) destination: Cell<Option<(LoopId, Instant)>>,
 }
 
 impl EventLoop {
@@ -92,8 +88,7 @@ impl EventLoop {
             arena: RefCell::new(BytesMut::with_capacity(grpc::framing::ARENA_BYTES)),
             mailboxes: RefCell::default(),
             buffers: RefCell::default(),
-            work: LoopWork::new(generation),
-            turns_between_moves: None,
+            work: WorkMeter::default(),
             spare: RefCell::default(),
             new_connections: RefCell::default(),
             single_client: SingleClientDetector::default(),
@@ -121,8 +116,9 @@ impl EventLoop {
     /// Whether the thread must end now. No connection is assigned to the loop while `is_needed` runs.
     pub(crate) fn try_end(&self, is_needed: impl Fn() -> bool) -> bool {
         self.inbox.generation.store(self.generation.get(), Ordering::Relaxed);
-        let inbox = &self.inbox;
-        inbox.runtime().take_if(|_| !is_needed() && inbox.parking.try_end(|| inbox.has_work())).is_some()
+        let mut has_thread = self.inbox.has_thread();
+        *has_thread = is_needed() || !self.inbox.parking.try_end(|| self.inbox.has_work());
+        !*has_thread
     }
 
     /// They grow again with their next use.
@@ -166,13 +162,12 @@ impl EventLoop {
 
     /// Counts a connection until the guard is dropped.
     pub(crate) fn track_connection(self: &Rc<EventLoop>) -> ConnectionGuard {
-        self.inboxes.open_connections.fetch_add(1, Ordering::SeqCst);
         self.counters.connection_opened();
-        self.work.count_active_connection();
         self.track_moved_connection()
     }
 
-    pub(super) fn track_moved_connection(self: &Rc<EventLoop>) -> ConnectionGuard {
+    /// For the connection of the thread that this one has replaced.
+    pub(crate) fn track_moved_connection(self: &Rc<EventLoop>) -> ConnectionGuard {
         self.open.set(self.open.get() + 1);
         ConnectionGuard { event_loop: self.clone(), has_moved: false }
     }
@@ -187,12 +182,12 @@ impl EventLoop {
 
     /// Gives a connection a mailbox for completions and wakes.
     pub(crate) fn register(&self, origin: &Origin) -> Rc<Mailbox> {
-        let index = self.inboxes.directory.open(self.id);
+        let index = self.inboxes.numbers.take();
         self.inboxes.clients.record(index, origin.address, Instant::now());
         self.insert(Mailbox { index, ..Mailbox::default() })
     }
 
-    pub(super) fn insert(&self, mailbox: Mailbox) -> Rc<Mailbox> {
+    pub(crate) fn insert(&self, mailbox: Mailbox) -> Rc<Mailbox> {
         let (mut mailboxes, index) = (self.mailboxes.borrow_mut(), mailbox.index as usize);
         if mailboxes.len() <= index {
             mailboxes.resize(index + 1, None);
@@ -200,15 +195,13 @@ impl EventLoop {
         mailboxes[index].insert(Rc::new(mailbox)).clone()
     }
 
-    /// Does nothing right after the connection has moved.
     pub(crate) fn unregister(&self, mailbox: &Mailbox) {
-        if self.mailboxes.borrow_mut()[mailbox.index as usize].take().is_some() {
-            self.inboxes.directory.close(mailbox.index);
-        }
+        self.mailboxes.borrow_mut()[mailbox.index as usize] = None;
+        self.inboxes.numbers.release(mailbox.index);
     }
 
     /// Empties the inbox: first posts go to the services, then wakes and completions go to their connections.
-    pub(crate) fn deliver(self: &Rc<Self>) {
+    pub(crate) fn deliver(&self) {
         // A post may wake streams of this loop, which refills the inbox, so run twice. Later items are found in the
         // next iteration or before the loop parks.
         for _ in 0..2 {
@@ -230,13 +223,7 @@ impl EventLoop {
             };
             for item in contents.items.drain(..) {
                 match item {
-                    InboxItem::Wake(id) => self.pass_on(
-                        id,
-                        id,
-                        |mailbox| &mailbox.wakes,
-                        |inbox, id| inbox.send(InboxItem::Wake(id)),
-                    ),
-                    InboxItem::Moved(connection) => self.resume(*connection),
+                    InboxItem::Wake(id) => self.pass_on(id, id, |mailbox| &mailbox.wakes),
                     InboxItem::Connection(incoming) => {
                         self.new_connections.borrow_mut().push(incoming);
                         self.inbox.parking.wake_loop();
@@ -252,30 +239,22 @@ impl EventLoop {
             for (id, result) in contents.completions.drain(..) {
                 // A rejected write has not used the memory that was held for its response.
                 self.counters.budget().release(id);
-                self.pass_on(id, (id, result), |mailbox| &mailbox.completions, Inbox::complete_one);
+                self.pass_on(id, (id, result), |mailbox| &mailbox.completions);
             }
             *self.spare.borrow_mut() = contents;
         }
     }
 
-    /// Adds `item` to a list of the call's mailbox, or forwards it to the loop that has the connection now.
+    /// Adds `item` to a list of the call's mailbox, unless the connection has closed.
     #[inline]
-    fn pass_on<T>(
-        &self,
-        id: CallId,
-        item: T,
-        list: impl FnOnce(&Mailbox) -> &RefCell<Vec<T>>,
-        forward: impl FnOnce(&Inbox, T),
-    ) {
+    fn pass_on<T>(&self, id: CallId, item: T, list: impl FnOnce(&Mailbox) -> &RefCell<Vec<T>>) {
         if let Some(Some(mailbox)) = self.mailboxes.borrow().get(id.connection as usize) {
             list(mailbox).borrow_mut().push(item);
             mailbox.waker.wake_connection();
-        } else if let Some(to) = self.inboxes.directory.find(id.connection) {
-            forward(&self.inboxes[to.index()], item);
         }
     }
 
-    pub(crate) fn wake_all(&self) {
+    fn wake_all(&self) {
         for mailbox in self.mailboxes.borrow().iter().flatten() {
             mailbox.waker.wake_connection();
         }
@@ -295,7 +274,7 @@ pub(crate) struct ConnectionGuard {
 }
 
 impl ConnectionGuard {
-    /// The connection stays open on another thread.
+    /// The connection stays open on the thread that has replaced this one.
     pub(crate) fn end_as_moved(mut self) {
         self.has_moved = true;
     }
@@ -304,12 +283,11 @@ impl ConnectionGuard {
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         let event_loop = &self.event_loop;
-        if !self.has_moved {
-            event_loop.inboxes.open_connections.fetch_sub(1, Ordering::SeqCst);
-            event_loop.counters.connection_closed();
-        }
         event_loop.open.set(event_loop.open.get() - 1);
         event_loop.inbox.connection_ended();
+        if !self.has_moved {
+            event_loop.counters.connection_closed();
+        }
     }
 }
 

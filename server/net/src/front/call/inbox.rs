@@ -1,23 +1,19 @@
 //! The queue from other threads to a loop. Sending takes one lock, and wakes the loop only if it is parked.
 
-mod directory;
+mod clients;
 mod parking;
 
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use base::threads::{WakeBatch, lock};
 use server_base::grpc::Status;
-use tokio::runtime::Handle;
-use tokio::sync::Notify;
 
-use self::directory::Directory;
+use self::clients::{ClientAddresses, ConnectionNumbers};
 use self::parking::{Parking, Relay};
 use super::cancellation::ExecutedWrites;
 use super::frame::Frame;
-use super::moves::MovedConnection;
 use super::service::CallId;
 use crate::front::listener::IncomingConnection;
 
@@ -39,7 +35,6 @@ pub(crate) enum InboxItem {
     /// A stream of this loop was woken.
     Wake(CallId),
     Connection(IncomingConnection),
-    Moved(Box<MovedConnection>),
     /// Starts a shutdown. Calls that are still in flight at this time are ended.
     Stop(Instant),
 }
@@ -54,15 +49,9 @@ pub(crate) struct InboxContents {
 /// The inboxes of all loops, and what the loops know of each other.
 pub(crate) struct Inboxes {
     all: Box<[Arc<Inbox>]>,
-    pub(crate) directory: Directory,
+    pub(crate) numbers: ConnectionNumbers,
     pub(crate) clients: ClientAddresses,
     pub(crate) executed_writes: ExecutedWrites,
-    /// On all loops, and between two.
-    pub(crate) open_connections: AtomicUsize,
-    /// The loops from this number on get no connections, and give up those that they have.
-    pub(crate) in_use: AtomicUsize,
-    /// Notified by a loop that may need another one beside it.
-    pub(crate) busy: Notify,
 }
 
 impl Inboxes {
@@ -72,7 +61,7 @@ impl Inboxes {
         let inbox = |(index, parking)| Inbox {
             index,
             relay: relay.clone(),
-            runtime: Mutex::default(),
+            has_thread: Mutex::default(),
             contents: Mutex::default(),
             non_empty: false.into(),
             posted: false.into(),
@@ -82,17 +71,10 @@ impl Inboxes {
         };
         Arc::new(Inboxes {
             all: parkings.into_iter().enumerate().map(inbox).map(Arc::new).collect(),
-            directory: Directory::default(),
+            numbers: ConnectionNumbers::default(),
             clients: ClientAddresses::default(),
             executed_writes: ExecutedWrites::default(),
-            open_connections: 0.into(),
-            in_use: loops.into(),
-            busy: Notify::new(),
         })
-    }
-
-    pub(crate) fn in_use(&self) -> usize {
-        self.in_use.load(Ordering::Relaxed)
     }
 }
 
@@ -107,8 +89,7 @@ impl std::ops::Deref for Inboxes {
 pub(crate) struct Inbox {
     index: usize,
     relay: Arc<Relay>,
-    /// Set while the loop has a thread.
-    runtime: Mutex<Option<Handle>>,
+    has_thread: Mutex<bool>,
     contents: Mutex<InboxContents>,
     non_empty: AtomicBool,
     /// A `PostQueue` has items for this loop.
@@ -194,18 +175,22 @@ impl Inbox {
         contents.items.shrink_to_fit();
     }
 
-    pub(crate) fn runtime(&self) -> MutexGuard<'_, Option<Handle>> {
-        lock(&self.runtime)
+    /// No connection is assigned while the result is held.
+    pub(crate) fn has_thread(&self) -> MutexGuard<'_, bool> {
+        lock(&self.has_thread)
     }
 
     /// Assigns a connection to the loop if it has a thread, which then does not end.
-    pub(crate) fn try_assign(&self) -> Option<Handle> {
-        let runtime = self.runtime();
-        runtime.clone().inspect(|_| self.connection_assigned())
+    pub(crate) fn try_assign(&self) -> bool {
+        let has_thread = self.has_thread();
+        if *has_thread {
+            self.connection_assigned();
+        }
+        *has_thread
     }
 
-    pub(crate) fn has_connections(&self) -> bool {
-        self.connections.load(Ordering::SeqCst) > 0
+    pub(crate) fn connections(&self) -> usize {
+        self.connections.load(Ordering::SeqCst)
     }
 
     pub(crate) fn connection_assigned(&self) {
@@ -221,85 +206,22 @@ impl Inbox {
 
 /// The state that the clones of a `StreamWaker` share.
 pub(crate) struct WakeTarget {
-    inboxes: Arc<Inboxes>,
-    /// The loop of the connection. One that it has just left forwards the wake.
-    at: AtomicU16,
+    inbox: Arc<Inbox>,
     pub(crate) id: CallId,
     /// Set from a wake until the stream's handler runs.
     pub(crate) woken: AtomicBool,
 }
 
 impl WakeTarget {
-    pub(crate) fn new(inboxes: Arc<Inboxes>, at: LoopId, id: CallId) -> Arc<WakeTarget> {
-        Arc::new(WakeTarget { inboxes, at: at.0.into(), id, woken: AtomicBool::new(false) })
-    }
-
-    pub(crate) fn move_to(&self, to: LoopId) {
-        self.at.store(to.0, Ordering::Relaxed);
+    /// `inbox` is that of the call's loop.
+    pub(crate) fn new(inbox: Arc<Inbox>, id: CallId) -> Arc<WakeTarget> {
+        Arc::new(WakeTarget { inbox, id, woken: AtomicBool::new(false) })
     }
 
     #[inline]
     pub(crate) fn wake(&self) {
         if !self.woken.swap(true, Ordering::AcqRel) {
-            self.inboxes[self.loop_id().index()].send(InboxItem::Wake(self.id));
+            self.inbox.send(InboxItem::Wake(self.id));
         }
-    }
-
-    #[inline]
-    pub(crate) fn loop_id(&self) -> LoopId {
-        LoopId(self.at.load(Ordering::Relaxed))
-    }
-}
-
-// The addresses of the clients, for log lines about slow calls. A call costs nothing here: the table is written
-// once for each connection, and read only for a log line.
-
-/// A slow call may outlive its connection, and later connections reuse the index. This many are remembered.
-const KEPT_PER_INDEX: usize = 4;
-
-#[derive(Clone, Copy)]
-struct Client {
-    connected: Instant,
-    address: Option<SocketAddr>,
-}
-
-/// For each connection index, its clients, newest first.
-type Table = Vec<[Option<Client>; KEPT_PER_INDEX]>;
-
-#[derive(Default)]
-pub(crate) struct ClientAddresses(Mutex<Table>);
-
-impl ClientAddresses {
-    /// `address` is `None` on a Unix socket.
-    pub(crate) fn record(&self, index: u32, address: Option<SocketAddr>, connected: Instant) {
-        let (mut table, index) = (lock(&self.0), index as usize);
-        if table.len() <= index {
-            table.resize(index + 1, [None; KEPT_PER_INDEX]);
-        }
-        table[index].rotate_right(1);
-        table[index][0] = Some(Client { connected, address });
-    }
-
-    /// The address of the client that had the index at that time.
-    pub(crate) fn find(&self, index: u32, at: Instant) -> Option<SocketAddr> {
-        lock(&self.0).get(index as usize)?.iter().flatten().find(|client| client.connected <= at)?.address
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn a_call_is_never_attributed_to_a_later_client() {
-        let (addresses, start) = (ClientAddresses::default(), Instant::now());
-        let at = |second: u16| start + Duration::from_secs(second.into());
-        (1..=5).for_each(|port| addresses.record(2, Some(([127, 0, 0, 1], port).into()), at(10 * port)));
-        let ports =
-            [15, 25, 49, 50, 900].map(|second| addresses.find(2, at(second)).map(|found| found.port()));
-        assert_eq!(ports, [None, Some(2), Some(4), Some(5), Some(5)]);
-        assert_eq!([1, 3].map(|index| addresses.find(index, at(900))), [None, None]);
     }
 }

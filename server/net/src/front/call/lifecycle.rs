@@ -82,40 +82,23 @@ impl ActiveCall {
         }
     }
 
-    /// Whether the observer waits for the size of the response, which it would not learn after a move.
-    pub(crate) fn is_sampled(&self) -> bool {
-        let on_response = self.on_response.take();
-        let is_sampled = on_response.is_some();
-        self.on_response.set(on_response);
-        is_sampled
-    }
-
-    /// For a call that departs, but will probably arrive on the same thread.
-    pub(crate) fn take_on_response(&self) -> Option<OnResponse> {
-        self.on_response.take()
-    }
-
-    pub(crate) fn set_on_response(&self, on_response: Option<OnResponse>) {
-        self.on_response.set(on_response);
-    }
-
-    pub(crate) fn depart(self) -> impl FnOnce(&Mailbox) -> ActiveCall + Send {
+    /// Returns a function that builds the call again on any thread, and the part that must stay on this one.
+    pub(crate) fn depart(
+        self,
+    ) -> (impl FnOnce(&Mailbox, Option<OnResponse>) -> ActiveCall + Send, Option<OnResponse>) {
         let ActiveCall { method, has_metrics, started_at, staleness_ms, span, on_response, record, .. } =
             self;
-        on_response.take().into_iter().for_each(|on_response| on_response(0));
-        move |mailbox: &Mailbox| {
-            let observer = mailbox.observer.get().cloned().flatten();
-            ActiveCall {
-                method,
-                has_metrics,
-                started_at,
-                staleness_ms,
-                span,
-                observer,
-                on_response: Cell::new(None),
-                record,
-            }
-        }
+        let arrive = move |mailbox: &Mailbox, on_response| ActiveCall {
+            method,
+            has_metrics,
+            started_at,
+            staleness_ms,
+            span,
+            observer: mailbox.observer.get().cloned().flatten(),
+            on_response: Cell::new(on_response),
+            record,
+        };
+        (arrive, on_response.into_inner())
     }
 
     #[inline]
@@ -262,7 +245,7 @@ impl Dispatch<'_> {
     }
 
     pub(crate) fn open_stream(self) -> Result<StreamHandler, Status> {
-        let target = WakeTarget::new(self.event_loop.inboxes.clone(), self.event_loop.id, self.id);
+        let target = WakeTarget::new(self.event_loop.inbox.clone(), self.id);
         let waker = StreamWaker { target: target.clone() };
         let stream = self.with_call(false, &CallTimer::default(), |call| {
             self.event_loop.services.open_stream(call, waker)
@@ -309,18 +292,6 @@ pub(crate) enum StreamEvent {
 }
 
 impl StreamHandler {
-    pub(crate) fn can_move(&self) -> bool {
-        self.stream.can_move()
-    }
-
-    pub(crate) fn depart(self, to: LoopId) -> impl FnOnce() -> StreamHandler + Send {
-        let (stream, target) = (self.stream.depart(to), self.target);
-        move || {
-            target.move_to(to);
-            StreamHandler { stream: stream(), target }
-        }
-    }
-
     /// Runs the handler, unless the stream has finished. The transport first updates `state.buffered` and `state.buffer_limit`,
     /// and afterwards sends `state.outbox` and `state.finish`.
     pub(crate) fn handle(

@@ -24,18 +24,18 @@ mod frame;
 mod gateway;
 mod gateway_codec;
 mod http_message;
+mod idle_buffers;
 mod inbox;
 mod lifecycle;
 pub(crate) mod metadata;
 mod method;
-mod moves;
 mod observer;
 mod options;
 mod pacer;
 mod service;
 mod single_client;
+mod standby;
 mod turn;
-mod work;
 
 pub use browser::{ForeignPage, OwnNames};
 pub use budget::{Claim, MemoryBudget, OVERDRAFT_FACTOR, Reservation};
@@ -60,21 +60,17 @@ pub(crate) use lifecycle::{
 };
 pub use metadata::Metadata;
 pub use method::{Kind, Method};
-pub(crate) use moves::{Move, MovedConnection};
 pub use observer::{
     CallLog, CallRecord, ConnectionObserver, MovedObserver, NewCall, NewConnection, OnResponse,
 };
 pub use options::Options;
 pub use pacer::Pacer;
-pub(crate) use pacer::thread_cpu_time;
 pub(crate) use server_base::grpc::errors;
 pub(crate) use server_base::grpc::framing::PREFIX_BYTES;
 pub use server_base::grpc::{Code, LARGE_RESPONSE_BYTES, Status};
 pub(crate) use service::StreamState;
 pub use service::{
-    Call, CallId, CallTimer, MovedStream, NestedStream, Outcome, Services, Stream, StreamOut, StreamWaker,
-    Timeout,
+    Call, CallId, CallTimer, NestedStream, Outcome, Services, Stream, StreamOut, StreamWaker, Timeout,
 };
-pub(crate) use single_client::{DetachedConnection, Standby, WriteSlot, is_thread_replaced, until_replaced};
+pub(crate) use standby::{DetachedConnection, Standby, WriteSlot, is_thread_replaced, until_replaced};
 pub(crate) use turn::TimeSlice;
-pub(crate) use work::{NOTABLE_SHARE, STEADY_CALLS_PER_SECOND};

@@ -47,14 +47,14 @@ pub trait ConnectionObserver {
     /// The server closes the connection for an error, or accepts no further stream on it.
     fn refused(&self, _code: &'static str, _error: &'static str) {}
 
-    /// The connection may move to another thread. With `None` that thread observes it as a new one. If the connection
-    /// stays, the result is dropped and this observer goes on.
+    /// Another thread may take over the loop. With `None` that thread observes the connection as a new one. If this
+    /// thread stays, the result is dropped and this observer goes on.
     fn depart(&self) -> Option<MovedObserver> {
         None
     }
 }
 
-/// Builds the observer again on the new loop's thread.
+/// Builds the observer again on the loop's new thread.
 pub type MovedObserver = Box<dyn FnOnce() -> Rc<dyn ConnectionObserver> + Send>;
 
 // Lets the services log every call, also one that is rejected before it reaches them.

@@ -66,7 +66,7 @@ pub trait Services: Send + Sync + 'static {
         false
     }
 
-    /// Whether `work_alone` may wait for a disk. Only then does the loop prepare for a new thread (`single_client.rs`).
+    /// Whether `work_alone` may wait for a disk. Only then does the loop prepare for a new thread (`standby.rs`).
     fn may_block_alone(&self) -> bool {
         true
     }
@@ -138,13 +138,13 @@ pub struct CallId {
 }
 
 impl CallId {
-    /// The loop on which the call started. It forwards the completion if the connection has moved.
+    /// The loop of the call's connection.
     #[inline]
     pub fn loop_id(self) -> LoopId {
         self.loop_id
     }
 
-    /// The number of the call's connection, which a move does not change. Later connections reuse it.
+    /// The number of the call's connection among those of all loops. Later connections reuse it.
     #[inline]
     pub fn connection(self) -> u32 {
         self.connection
@@ -215,21 +215,7 @@ pub trait Stream {
 
     /// Called after `StreamWaker::wake`, at the time set with `wake_at`, and when backpressure ends.
     fn wake(&mut self, out: &mut StreamOut<'_>);
-
-    /// Whether it implements `depart`. If not, its connection stays until the stream ends. A stream that can
-    /// move must wait for only one completion at a time, because a forwarded one may be overtaken.
-    fn can_move(&self) -> bool {
-        false
-    }
-
-    /// Called on the old loop's thread when the connection moves. The stream keeps its call id and its waker.
-    fn depart(self: Box<Self>, to: LoopId) -> MovedStream {
-        unreachable!("the stream cannot move to {to:?}")
-    }
 }
-
-/// Builds the stream again on the new loop's thread.
-pub type MovedStream = Box<dyn FnOnce() -> Box<dyn Stream> + Send>;
 
 /// The sending side of a stream, valid during one call of its handler.
 pub struct StreamOut<'a> {
@@ -329,7 +315,7 @@ impl StreamWaker {
     /// The loop that owns the stream.
     #[inline]
     pub fn loop_id(&self) -> LoopId {
-        self.target.loop_id()
+        self.target.id.loop_id
     }
 }
 

@@ -1,10 +1,7 @@
 //! One HTTP/1.1 connection. Requests are served in order, and may be pipelined.
 
-use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
-use std::task::Poll;
-use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -14,34 +11,30 @@ use super::gateway::Http1Gateway;
 use super::websocket::WebSocketGateway;
 use super::{Body, websocket};
 use crate::front::call::{
-    ConnectionGuard, EventLoop, GatewayCall, GatewayRpc, HttpContext, HttpRequest, HttpResponse, Move,
+    ConnectionGuard, EventLoop, GatewayCall, GatewayRpc, HttpContext, HttpRequest, HttpResponse,
     RequestBytes, UnsentBytes, Wait, http_date,
 };
 use crate::front::net::NetStream;
 
 const MAX_HEAD: usize = 64 << 10;
 const MAX_HEADERS: usize = 100;
-/// The typical time of a request, by which connections are spread over the loops.
-const REQUEST_TIME: Duration = Duration::from_micros(30);
 /// A larger buffer is freed between two requests.
 const MAX_IDLE_BUFFER_BYTES: usize = 16 << 10;
 
 /// Serves a connection. `buffer` holds the bytes already read. The first request head is late after `deadline`.
 pub(crate) async fn serve(
     context: HttpContext,
-    guard: ConnectionGuard,
+    _guard: ConnectionGuard,
     stream: NetStream,
     buffer: BytesMut,
     deadline: Instant,
 ) {
     let event_loop = context.event_loop.clone();
     let unsent = UnsentBytes::for_loop(&event_loop);
-    let mut connection =
-        Connection { event_loop: event_loop.clone(), context, stream, buffer, unsent, moving: None };
+    let mut connection = Connection { event_loop: event_loop.clone(), context, stream, buffer, unsent };
     if let Err(error) = event_loop.outside_of_batches(Box::pin(connection.run(deadline))).await {
         tracing::debug!(%error, "HTTP connection ended");
     }
-    connection.complete_move(guard);
 }
 
 struct Connection {
@@ -50,8 +43,6 @@ struct Connection {
     stream: NetStream,
     buffer: BytesMut,
     unsent: UnsentBytes,
-    /// With the deadline of the next request.
-    moving: Option<(Move, Instant)>,
 }
 
 struct Head {
@@ -78,17 +69,6 @@ pub(super) enum BodyFraming {
 }
 
 impl Connection {
-    fn complete_move(self, guard: ConnectionGuard) {
-        let Connection { event_loop, context, mut stream, buffer, moving, .. } = self;
-        let Some((begun, deadline)) = moving else { return };
-        let origin = context.origin.clone();
-        let registration = begun.registration;
-        event_loop.complete_move(begun, &context.mailbox, guard, move |event_loop, mailbox, guard| {
-            registration.renew(&mut stream);
-            serve(HttpContext { event_loop, mailbox, origin }, guard, stream, buffer, deadline)
-        });
-    }
-
     async fn run(&mut self, first: Instant) -> io::Result<()> {
         let mut deadline = first;
         loop {
@@ -99,7 +79,6 @@ impl Connection {
             };
             // Pipelined requests can keep the loop from parking.
             self.event_loop.deliver();
-            self.event_loop.count_turn(&self.context.mailbox, REQUEST_TIME);
             let Head { mut request, body, keep_alive, wants_continue, supports_chunked } = head;
             request.listener = self.context.origin.serves.tag;
             request.secure = self.context.origin.secure;
@@ -137,12 +116,11 @@ impl Connection {
         }
     }
 
-    /// Reads the next request head. Returns `None` on disconnect, timeout, shutdown or a move.
+    /// Reads the next request head. Returns `None` on disconnect, timeout or shutdown.
     async fn head(&mut self, deadline: Instant) -> io::Result<Option<Result<Head, Rejection>>> {
         let event_loop = self.event_loop.clone();
         let mut deadline = deadline;
         let mut scanned = 0;
-        let (mailbox, mut has_tried_move) = (self.context.mailbox.clone(), false);
         if self.buffer.is_empty() && self.buffer.try_reclaim(MAX_IDLE_BUFFER_BYTES) {
             self.buffer = BytesMut::with_capacity(MAX_IDLE_BUFFER_BYTES / 2);
         }
@@ -166,20 +144,8 @@ impl Connection {
                 Err(rejection) => return Ok(Some(Err(rejection))),
             }
             let has_input = !self.buffer.is_empty();
-            let should_move = poll_fn(|cx| {
-                mailbox.waker.wait(cx.waker());
-                event_loop.move_wanted_for(&mailbox).map_or(Poll::Pending, Poll::Ready)
-            });
             let read = tokio::select! {
                 biased;
-                _ = should_move, if !has_tried_move => {
-                    self.moving = event_loop.begin_move(&mailbox, &mut self.stream).zip(Some(deadline));
-                    if self.moving.is_some() {
-                        return Ok(None);
-                    }
-                    has_tried_move = true;
-                    continue;
-                }
                 read = event_loop.timeout_if_short(deadline, Wait::Head, self.stream.read_buf(&mut self.buffer)) => read,
                 () = event_loop.stopping(), if !has_input => return Ok(None),
             };

@@ -153,10 +153,6 @@ impl CallTable {
         self.entries.shrink_to_fit();
     }
 
-    pub(super) fn into_calls(self) -> impl Iterator<Item = CallEntry> {
-        self.entries.into_iter().flatten()
-    }
-
     pub(super) fn at(&self, index: u32) -> Option<&CallEntry> {
         self.entries.get(index as usize)?.as_ref()
     }

@@ -22,12 +22,12 @@ use super::socket::Socket;
 use super::timeouts::{SHUTDOWN_GRACE, Timeouts};
 use crate::front::call::metadata::parse_grpc_timeout;
 use crate::front::call::{
-    Buffers, ConnectionGuard, EventLoop, Mailbox, Move, Options, RequestBytes, Status, TimeSlice, UnsentBytes,
+    Buffers, ConnectionGuard, EventLoop, Mailbox, Options, RequestBytes, Status, TimeSlice, UnsentBytes,
 };
 use crate::front::net::{NetStream, Origin};
 use crate::http2::server::{Config, Connection as Protocol, StreamKey};
 
-/// Serves one connection until it closes or moves. `first` holds the bytes already read, starting with the preface.
+/// Serves one connection until it closes. `first` holds the bytes already read, starting with the preface.
 pub(crate) fn serve(
     event_loop: Rc<EventLoop>,
     guard: ConnectionGuard,
@@ -55,8 +55,6 @@ pub(super) struct Connection {
     pub(super) has_inline_work: bool,
     pub(super) turn: TimeSlice,
     pub(super) timeouts: Timeouts,
-    /// The index of the call that last kept the connection from moving.
-    pub(super) pinned_by: u32,
 }
 
 /// Why a connection takes no further turn.
@@ -65,8 +63,7 @@ pub(super) enum End {
     Orderly,
     /// The client is gone or does not read.
     Abrupt,
-    Move(Move),
-    /// It takes its next turn right after its write has run on this thread. See `moves.rs`.
+    /// It takes its next turn right after its write has run on this thread. See `detach.rs`.
     InlineWrite,
 }
 
@@ -107,7 +104,6 @@ impl Connection {
             unsent: UnsentBytes::for_loop(&event_loop),
             request_bytes: RequestBytes::for_loop(&event_loop),
             has_inline_work: false,
-            pinned_by: 0,
             turn,
             timeouts: Timeouts::new(settings_deadline.into_std()),
             event_loop,
@@ -123,7 +119,6 @@ impl Connection {
                     Some(connection) => self = connection,
                     None => return guard.end_as_moved(),
                 },
-                End::Move(begun) => return self.depart(begun, guard),
                 End::Orderly => break true,
                 End::Abrupt => break false,
             }
@@ -143,10 +138,9 @@ impl Connection {
         buffers.lend_output(&mut self.protocol);
         let remaining = self.take_turn(buffers, cx);
         buffers.take_output_back(&mut self.protocol);
-        self.event_loop.count_turn(&self.mailbox, self.event_loop.count_time_since(self.turn.now));
+        self.event_loop.count_time_since(self.turn.now);
         match remaining {
             Err(end) => return Poll::Ready(end),
-            Ok(_) if let Some(begun) = self.begin_move() => return Poll::Ready(End::Move(begun)),
             Ok(Remaining::Nothing) if self.poll_timer(cx).is_pending() => self.mailbox.waker.wait(cx.waker()),
             // Unlike a plain wake, this resumes the task only after the runtime has polled the sockets.
             Ok(_) => drop(pin!(tokio::task::yield_now()).poll(cx)),

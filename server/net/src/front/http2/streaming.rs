@@ -10,12 +10,10 @@ use super::calls::CallKey;
 use super::connection::Connection;
 use super::deframe::Deframer;
 use super::heads::Head;
-use super::moves::MovedCall;
 use super::response;
 use super::unary::NO_MESSAGE;
 use crate::front::call::{
-    ActiveCall, Code, Dispatch, Frame, Kind, LoopId, Method, STOPPED, Status, StreamEvent, StreamHandler,
-    StreamState,
+    ActiveCall, Code, Dispatch, Frame, Kind, Method, STOPPED, Status, StreamEvent, StreamHandler, StreamState,
 };
 use crate::http2::server::StreamKey;
 
@@ -45,25 +43,6 @@ pub(super) struct StreamCall {
 }
 
 impl StreamCall {
-    pub(super) fn depart(self, to: LoopId) -> MovedCall {
-        let StreamCall { has_sent_headers, half_closed, deframer, has_request, state, deadline, .. } = self;
-        let (active, head, handler) =
-            (self.active.depart(), Rc::unwrap_or_clone(self.head), self.handler.depart(to));
-        Box::new(move |mailbox| {
-            State::Stream(Box::new(StreamCall {
-                active: active(mailbox),
-                head: Rc::new(head),
-                has_sent_headers,
-                half_closed,
-                deframer,
-                has_request,
-                handler: handler(),
-                state,
-                deadline,
-            }))
-        })
-    }
-
     pub(super) fn due(&self) -> Option<Instant> {
         self.deadline.into_iter().chain(self.state.wake_at).min()
     }

@@ -10,11 +10,10 @@ use super::call_table::{Pending, Reading, State};
 use super::calls::CallKey;
 use super::connection::Connection;
 use super::heads::{Head, Request};
-use super::moves::MovedCall;
 use super::response;
 use crate::front::call::{
-    ActiveCall, CallId, CallTimer, Code, Dispatch, Expiry, Frame, LoopId, Outcome, PREFIX_BYTES, Pieces,
-    Status, WakeTarget,
+    ActiveCall, CallId, CallTimer, Code, Dispatch, Expiry, Frame, Outcome, PREFIX_BYTES, Pieces, Status,
+    WakeTarget,
 };
 use crate::http2::server::{Connection as Protocol, StreamKey};
 
@@ -172,15 +171,6 @@ pub(super) struct PiecesCall {
 }
 
 impl PiecesCall {
-    pub(super) fn depart(self, to: LoopId) -> MovedCall {
-        let PiecesCall { active, pieces, target } = self;
-        let active = active.depart();
-        Box::new(move |mailbox| {
-            target.move_to(to);
-            State::Pieces(Box::new(PiecesCall { active: active(mailbox), pieces, target }))
-        })
-    }
-
     /// Lets the source wake the call again.
     pub(super) fn clear_wake(&self) {
         self.target.woken.swap(false, Ordering::AcqRel);
@@ -189,7 +179,7 @@ impl PiecesCall {
 
 impl Connection {
     pub(super) fn start_pieces(&mut self, key: CallKey, active: ActiveCall, pieces: Pieces) {
-        let target = WakeTarget::new(self.event_loop.inboxes.clone(), self.event_loop.id, key.id);
+        let target = WakeTarget::new(self.event_loop.inbox.clone(), key.id);
         self.send_next_piece(key, Box::new(PiecesCall { active, pieces, target }));
     }
 

@@ -1,22 +1,17 @@
 //! The threads that own the connections, and the handles through which other threads reach them.
 //!
-//! Each loop is a thread with a current-thread runtime. Loop 0 also accepts and assigns connections, and starts the
-//! other loops (`running.rs`). Where loops follow the load, `scaling.rs` decides how many run, `balancer.rs` applies
-//! that, and connections move (`call/moves.rs`). Other threads reach a loop only with results of pending calls
-//! ([`Completions`]), items for the services ([`PostQueue`]) and stream wakes ([`crate::front::grpc::StreamWaker`]).
-//! A thread that is blocked in an inline write is replaced (`running.rs`).
+//! Each loop is a thread with a current-thread runtime. Their number is fixed. Loop 0 also accepts, and assigns each
+//! connection to the loop with the fewest, where it stays until it closes (`running.rs`). Other threads reach a loop only
+//! with results of pending calls ([`Completions`]), items for the services ([`PostQueue`]) and stream wakes
+//! ([`crate::front::grpc::StreamWaker`]). A thread that is blocked in an inline write is replaced (`running.rs`).
 
-mod balancer;
 mod running;
-mod scaling;
 mod worker;
 
 use std::io;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-pub use balancer::MachineMeter;
 use base::threads::{self, lock};
 use tokio::sync::Notify;
 
@@ -31,9 +26,7 @@ pub use crate::front::net::Protocols;
 struct Policy {
     /// `None` if all loops run until the shutdown, as loop 0 always does.
     idle_timeout: Option<Duration>,
-    follows_load: bool,
     replaces_blocked_threads: bool,
-    turns_between_moves: Option<u32>,
 }
 
 /// Loops that are not started yet. They provide the handles from which the services are built.
@@ -64,21 +57,10 @@ impl PreparedLoops {
         PreparedLoops { policy: Policy { idle_timeout: Some(timeout), ..self.policy }, ..self }
     }
 
-    /// After [`PreparedLoops::on_demand`]: the load starts and ends the loops, instead of the connections.
-    pub fn following_load(self) -> PreparedLoops {
-        self.inboxes.in_use.store(1, Ordering::Relaxed);
-        PreparedLoops { policy: Policy { follows_load: self.inboxes.len() > 1, ..self.policy }, ..self }
-    }
-
     /// Gives a loop a new thread if [`Services::work_alone`] takes long. The old thread's tasks are dropped, so the
     /// services must not spawn any on a loop.
     pub fn replacing_blocked_threads(self) -> PreparedLoops {
         PreparedLoops { policy: Policy { replaces_blocked_threads: true, ..self.policy }, ..self }
-    }
-
-    /// For tests: each connection moves to the next running loop after this many turns, at least 2.
-    pub fn moving_connections(self, turns: u32) -> PreparedLoops {
-        PreparedLoops { policy: Policy { turns_between_moves: Some(turns.max(2)), ..self.policy }, ..self }
     }
 
     /// Starts the threads and accepts connections.

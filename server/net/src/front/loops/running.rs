@@ -1,6 +1,6 @@
 //! Starts, replaces and ends the loops' threads, and chooses the loop for a new connection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, Weak};
 use std::thread::JoinHandle;
@@ -11,11 +11,10 @@ use base::mutants::fault;
 use base::text::LogRateLimiter;
 use base::threads;
 use base::threads::lock;
-use tokio::sync::Notify;
-use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::{Notify, oneshot};
 
-use super::balancer::Command;
-use super::{Policy, worker};
+use super::Policy;
+use super::worker::{self, Handover};
 use crate::front::call::{
     Counters, EventLoop, InboxItem, Inboxes, LoopId, Options, Services, Standby, WriteSlot, until_replaced,
 };
@@ -41,12 +40,11 @@ pub(super) struct State {
     threads: BTreeMap<usize, JoinHandle<()>>,
     /// The earlier threads of the loops, and the standbys. They end by themselves.
     other_threads: Vec<JoinHandle<()>>,
-    commands: BTreeMap<usize, UnboundedSender<Command>>,
+    /// The loops whose thread has been started, even if that failed.
+    started: BTreeSet<usize>,
     new_listeners: Vec<Listener>,
     /// The listeners that loop 0's thread has opened.
     acceptors: Vec<Weak<Acceptor>>,
-    /// The loop after the one that got the last connection.
-    next: usize,
     has_warned: bool,
     is_stopping: bool,
 }
@@ -63,39 +61,35 @@ impl LoopThreads {
     /// Starts the first `count` loops. Loop 0 accepts.
     pub(super) fn start(self: &Arc<Self>, count: usize) -> io::Result<()> {
         // Loop 0 comes last, because it assigns connections to the others at once.
-        (1..count).try_for_each(|index| self.start_loop(index))?;
-        self.start_loop(0)
+        (1..count).try_for_each(|index| self.start_loop(index, None))?;
+        self.start_loop(0, None)
     }
 
-    fn start_loop(self: &Arc<Self>, index: usize) -> io::Result<()> {
-        let (commands, receiver) = unbounded_channel();
-        let earlier_commands = lock(&self.state).commands.insert(index, commands);
-        let started = worker::start(LoopId(index as u16), self.clone(), receiver);
+    fn start_loop(self: &Arc<Self>, index: usize, handover: Option<Handover>) -> io::Result<()> {
+        lock(&self.state).started.insert(index);
+        let thread = worker::start(LoopId(index as u16), self.clone(), handover)?;
         let mut state = lock(&self.state);
-        if let (Err(_), Some(commands)) = (&started, earlier_commands) {
-            state.commands.insert(index, commands);
-        }
-        if let Some(earlier) = state.threads.insert(index, started?) {
+        if let Some(earlier) = state.threads.insert(index, thread) {
             state.add_other_thread(earlier);
         }
         Ok(())
     }
 
     /// On loop 0. Assigns a connection to the loop, unless that has no thread and cannot get one.
-    pub(super) fn start_and_assign(self: &Arc<Self>, index: usize) -> bool {
+    fn start_and_assign(self: &Arc<Self>, index: usize) -> bool {
         let inbox = &self.inboxes[index];
-        if inbox.try_assign().is_some() {
+        if inbox.try_assign() {
             return true;
         }
         if lock(&self.state).is_stopping {
             return false;
         }
-        let is_first = !lock(&self.state).commands.contains_key(&index);
+        let is_first = !lock(&self.state).started.contains(&index);
         if is_first {
             self.spawn_late_delivery(index);
         }
         inbox.connection_assigned();
-        let Err(error) = self.start_loop(index) else { return true };
+        let Err(error) = self.start_loop(index, None) else { return true };
         inbox.connection_ended();
         self.warn_once(&error);
         false
@@ -118,30 +112,33 @@ impl LoopThreads {
         started.map(|thread| state.add_other_thread(thread)).is_ok()
     }
 
-    /// Gives the loop a new thread, and assigns one connection to it. The old thread must stay blocked meanwhile. If this
-    /// returns false, the old thread can go on.
-    pub(super) fn replace_thread(self: &Arc<Self>, index: usize) -> bool {
+    /// Gives the loop a new thread, which waits for the connection of the old one. That must stay blocked meanwhile. If
+    /// this returns false, the old thread can go on.
+    fn replace_thread(self: &Arc<Self>, index: usize, handover: Handover) -> bool {
         let inbox = &self.inboxes[index];
         inbox.connection_assigned();
         // A notification goes to the task that has waited longest, so those of the old thread must stop waiting.
         inbox.parking.wake_loop();
-        let started = if index == 0 { self.replace_first_thread() } else { self.start_loop(index) };
+        let started = if index == 0 {
+            self.replace_first_thread(handover)
+        } else {
+            self.start_loop(index, Some(handover))
+        };
         let Err(error) = started else { return true };
         inbox.connection_ended();
         self.warn_once(&error);
         false
     }
 
-    fn replace_first_thread(self: &Arc<Self>) -> io::Result<()> {
+    fn replace_first_thread(self: &Arc<Self>, handover: Handover) -> io::Result<()> {
         let acceptors = lock(&self.state).acceptors.clone();
         let open = acceptors.iter().filter_map(Weak::upgrade);
         let listeners = open.map(|acceptor| acceptor.duplicate()).collect::<io::Result<Vec<_>>>()?;
         self.has_listeners.notify_waiters();
-        self.inboxes.busy.notify_waiters();
         for index in self.further_loops() {
             self.inboxes[index].parking.repeat_late_item();
         }
-        self.start_loop(0)?;
+        self.start_loop(0, Some(handover))?;
         lock(&self.state).acceptors.drain(..acceptors.len());
         fault!(FreezeFault::ForgetsListeners, return Ok(()));
         self.listen(listeners);
@@ -150,7 +147,7 @@ impl LoopThreads {
 
     /// The loops that have had a thread, except loop 0.
     pub(super) fn further_loops(&self) -> Vec<usize> {
-        lock(&self.state).commands.range(1..).map(|(index, _)| *index).collect()
+        lock(&self.state).started.range(1..).copied().collect()
     }
 
     pub(super) fn listen(&self, listeners: Vec<Listener>) {
@@ -166,29 +163,22 @@ impl LoopThreads {
         acceptors
     }
 
-    /// On loop 0. Passes a connection to the first loop in use that has none, and otherwise to each in turn.
+    /// On loop 0. Passes a connection to the first loop with the fewest, or to the next best if that cannot start.
     pub(super) fn assign(self: &Arc<Self>, incoming: IncomingConnection) {
-        let inboxes = &self.inboxes[..self.inboxes.in_use()];
-        let unused = inboxes.iter().position(|inbox| !inbox.has_connections());
-        let unused = unused.filter(|unused| self.start_and_assign(*unused));
-        let mut state = lock(&self.state);
-        let mut in_turn = (state.next..inboxes.len()).chain([0]);
-        let Some(chosen) = unused.or_else(|| in_turn.find(|index| inboxes[*index].try_assign().is_some()))
-        else {
-            return;
+        let mut order: Vec<usize> = (0..self.inboxes.len()).collect();
+        // The counts change meanwhile, so each is read once.
+        order.sort_by_cached_key(|index| self.inboxes[*index].connections());
+        let chosen = match self.start_and_assign(order[0]) {
+            true => Some(order[0]),
+            false => order.into_iter().find(|index| self.inboxes[*index].try_assign()),
         };
-        state.next = chosen + 1;
+        let Some(inbox) = chosen.map(|index| &self.inboxes[index]) else { return };
+        // The lock is held, so that the connection precedes a stop.
+        let state = lock(&self.state);
         if state.is_stopping {
-            inboxes[chosen].connection_ended();
+            inbox.connection_ended();
         } else {
-            inboxes[chosen].send(InboxItem::Connection(incoming));
-        }
-    }
-
-    /// Drops the command if the loop has no thread.
-    pub(super) fn send(&self, index: usize, command: Command) {
-        if let Some(commands) = lock(&self.state).commands.get(&index) {
-            let _ = commands.send(command);
+            inbox.send(InboxItem::Connection(incoming));
         }
     }
 
@@ -196,7 +186,6 @@ impl LoopThreads {
         let LoopThreads { inboxes, services, options, counters, .. } = &**self;
         let mut event_loop =
             EventLoop::new(id, inboxes.clone(), services.clone(), options.clone(), counters.clone());
-        event_loop.turns_between_moves = self.policy.turns_between_moves;
         if self.policy.replaces_blocked_threads {
             let shared = self.clone();
             let start = move |slot| shared.start_standby(id.index(), slot);
@@ -246,7 +235,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A check replaces a thread whose write has taken this long.
 const MAX_WRITE_TIME: Duration = Duration::from_millis(100);
 
-/// The thread that replaces a loop's thread if an inline write takes long. See `call/single_client.rs`.
+/// The thread that replaces a loop's thread if an inline write takes long. See `call/standby.rs`.
 ///
 /// It starts with an inline write, and ends a few seconds after the last one. So an idle member has none.
 fn run_standby(shared: &Arc<LoopThreads>, index: usize, slot: &Mutex<WriteSlot>) {
@@ -260,10 +249,10 @@ fn run_standby(shared: &Arc<LoopThreads>, index: usize, slot: &Mutex<WriteSlot>)
             slot.started_at = None;
             return;
         }
-        if is_writing && elapsed >= MAX_WRITE_TIME && shared.replace_thread(index) {
-            let connection = slot.connection.take().expect("the write has not ended");
-            // A completion that arrives earlier is forwarded to the same inbox, and so follows the connection.
-            shared.inboxes[index].send(InboxItem::Moved(Box::new(connection.into_moved())));
+        let (sender, handover) = oneshot::channel();
+        if is_writing && elapsed >= MAX_WRITE_TIME && shared.replace_thread(index, handover) {
+            // This fails only if the new thread has panicked.
+            let _ = sender.send(slot.connection.take().expect("the write has not ended"));
             drop(slot);
             return tracing::debug!(
                 index,

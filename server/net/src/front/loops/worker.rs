@@ -3,7 +3,6 @@
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -11,14 +10,14 @@ use base::threads;
 use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 use tokio::runtime::{Builder, Handle, LocalOptions};
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::oneshot;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout_at;
 
-use super::balancer::{self, Command};
 use super::running::LoopThreads;
 use crate::front::call::{
-    ConnectionGuard, EventLoop, HttpContext, LoopId, Wait, is_thread_replaced, until_replaced,
+    ConnectionGuard, DetachedConnection, EventLoop, HttpContext, LoopId, Wait, is_thread_replaced,
+    until_replaced,
 };
 use crate::front::listener::{Acceptor, IncomingConnection};
 use crate::front::net::{NetStream, Origin};
@@ -29,10 +28,13 @@ use crate::http2::frame::{HEADER_BYTES, PREFACE};
 /// Time for connections to flush after the grace period.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
+/// Brings the connection of a blocked thread to the thread that replaces it.
+pub(super) type Handover = oneshot::Receiver<Box<dyn DetachedConnection>>;
+
 pub(super) fn start(
     id: LoopId,
     shared: Arc<LoopThreads>,
-    commands: UnboundedReceiver<Command>,
+    handover: Option<Handover>,
 ) -> io::Result<JoinHandle<()>> {
     let inbox = shared.inboxes[id.index()].clone();
     let (idle, unparked) = (inbox.clone(), inbox.clone());
@@ -40,7 +42,6 @@ pub(super) fn start(
     builder.enable_io().enable_time();
     // Only the loop's current thread may say whether the loop is parked.
     builder.on_thread_park(move || {
-        balancer::before_sleep();
         if !is_thread_replaced() {
             idle.parking.before_park(|| idle.has_work());
         }
@@ -49,18 +50,17 @@ pub(super) fn start(
         if !is_thread_replaced() {
             unparked.after_unpark();
         }
-        balancer::after_sleep();
     });
     let (started_sender, started) = std::sync::mpsc::sync_channel(1);
     let thread = threads::spawn_numbered(threads::Kind::Loop, id.index(), move || {
         // The runtime is built here because it is not `Send`.
         match builder.build_local(LocalOptions::default()) {
             Ok(runtime) => {
-                *inbox.runtime() = Some(runtime.handle().clone());
+                *inbox.has_thread() = true;
                 inbox.parking.set_started();
                 inbox.after_unpark();
                 let _ = started_sender.send(Ok(()));
-                runtime.block_on(until_replaced(run(id, shared, commands)));
+                runtime.block_on(until_replaced(run(id, shared, handover)));
             }
             Err(error) => {
                 let _ = started_sender.send(Err(error));
@@ -74,7 +74,7 @@ pub(super) fn start(
     }
 }
 
-async fn run(id: LoopId, shared: Arc<LoopThreads>, commands: UnboundedReceiver<Command>) {
+async fn run(id: LoopId, shared: Arc<LoopThreads>, handover: Option<Handover>) {
     let LoopThreads { inboxes, options, services, counters, policy, .. } = &*shared;
     let inbox = &inboxes[id.index()];
     let event_loop = shared.event_loop(id);
@@ -84,17 +84,21 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, commands: UnboundedReceiver<C
             // There are some if this thread replaces another.
             shared.further_loops().into_iter().for_each(|index| shared.spawn_late_delivery(index));
         }
-        spawn_local(until_replaced(accept_and_balance(event_loop.clone(), shared.clone())))
+        spawn_local(until_replaced(accept_on_all_listeners(event_loop.clone(), shared.clone())))
     });
     spawn_local(event_loop.clone().end_batches());
-    spawn_local(balancer::serve(event_loop.clone(), commands));
     let freeing = event_loop.clone();
     spawn_local(async move { freeing.free_buffers_after(threads::IDLE_TIMEOUT).await });
     // Any further task is still working for an earlier call.
     let tasks = || Handle::current().metrics().num_alive_tasks();
     let (own_tasks, mut idle_until) = (tasks(), None);
-    let is_needed =
-        || id.index() == 0 || inbox.has_connections() || policy.follows_load && id.index() < inboxes.in_use();
+    let is_needed = || id.index() == 0 || inbox.connections() > 0;
+    // The inbox may already have the result of this connection's write, so nothing is delivered before it is here.
+    if let Some(handover) = handover
+        && let Ok(connection) = handover.await
+    {
+        connection.resume(event_loop.clone());
+    }
     loop {
         event_loop.deliver();
         for incoming in event_loop.take_new_connections() {
@@ -131,10 +135,8 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, commands: UnboundedReceiver<C
             (Some(deadline), _) => {
                 accepting.iter().for_each(|task| task.abort());
                 let hard_deadline = deadline + SHUTDOWN_GRACE;
-                // A connection that has moved away may still need this loop for a call.
-                if inboxes.open_connections.load(Ordering::SeqCst) == 0 || Instant::now() >= hard_deadline {
-                    inbox.runtime().take();
-                    inboxes.iter().for_each(|inbox| inbox.parking.wake_loop());
+                if event_loop.open_connections() == 0 || Instant::now() >= hard_deadline {
+                    *inbox.has_thread() = false;
                     return event_loop.end_batch();
                 }
                 // Wakes when the last connection closes or at the deadline. The next round checks both.
@@ -144,12 +146,9 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, commands: UnboundedReceiver<C
     }
 }
 
-/// The duties of loop 0. Aborting this task drops the set, which aborts its tasks.
-async fn accept_and_balance(event_loop: Rc<EventLoop>, shared: Arc<LoopThreads>) {
+/// On loop 0. Aborting this task drops the set, which aborts its tasks.
+async fn accept_on_all_listeners(event_loop: Rc<EventLoop>, shared: Arc<LoopThreads>) {
     let mut tasks = JoinSet::new();
-    if shared.policy.follows_load {
-        tasks.spawn_local(until_replaced(balancer::run(shared.clone(), threads::current_cores)));
-    }
     loop {
         for acceptor in shared.open_new_listeners() {
             tasks.spawn_local(until_replaced(accept(event_loop.clone(), shared.clone(), acceptor)));
