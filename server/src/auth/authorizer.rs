@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use aws_lc_rs::rand::SystemRandom;
 use base::threads::CoreCount;
 use engine::{KeyRange, Reader, View};
 use features::limiter::limit_roles;
 use net::front::LogRateLimiter;
 use net::front::grpc::{self, Call, Metadata, Status};
 use net::front::loops::LoopId;
-use ring::rand::SystemRandom;
 use state::auth::{Access, AuthPolicy, Principal, ROOT};
 use state::kv::Header;
 use state::lease::Clock;
@@ -341,7 +341,7 @@ impl Authorizer {
 fn random_letters() -> String {
     let mut letters = String::with_capacity(PREFIX_LETTERS);
     while letters.len() < PREFIX_LETTERS {
-        let random = ring::rand::generate::<[u8; 32]>(&SystemRandom::new());
+        let random = aws_lc_rs::rand::generate::<[u8; 32]>(&SystemRandom::new());
         let bytes = random.expect("the system provides random bytes").expose();
         let fair = bytes.iter().map(|byte| usize::from(*byte)).filter(|byte| *byte < 4 * LETTERS.len());
         let missing = PREFIX_LETTERS - letters.len();

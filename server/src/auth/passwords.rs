@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use api::Rejection;
+use aws_lc_rs::hmac;
+use aws_lc_rs::rand::SystemRandom;
 use base::threads::{CoreCount, JobQueue};
 use bcrypt::{BcryptError, Version};
 use net::front::LogRateLimiter;
 use net::front::grpc::{self, Code, Status};
-use ring::hmac;
-use ring::rand::SystemRandom;
 use state::auth::{AuthPolicy, User};
 use state::lease::Clock;
 

@@ -5,10 +5,10 @@
 use std::io::{self, Read, Seek as _};
 use std::sync::atomic::Ordering;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use engine::{Applied, StoredForm, View};
 use peers::SnapshotHeader;
 use replication::Snapshot;
-use ring::digest::{Context, SHA256};
 use state::apply::Received;
 use state::cluster::{self, Membership, Witness};
 use state::compression::Compression;

@@ -105,7 +105,7 @@ fn crates_do_not_use_what_they_must_not_know() {
         ("wal", storage),
         ("engine/entries", "raft tokio prometheus tonic graven-engine"),
         ("replication", "tokio prometheus tonic graven-engine"),
-        ("engine/state", "tokio prometheus tonic h2 rustls ring"),
+        ("engine/state", "tokio prometheus tonic h2 rustls aws-lc-rs"),
         ("engine/api", "tokio raft h2 tracing"),
         ("server/net", "raft prometheus graven-state"),
     ] {
@@ -200,7 +200,8 @@ fn testing_only_the_server_compiles_nothing_again() {
 fn the_library_has_no_raft_async_runtime_tls_or_http_by_default() {
     let found = |package: &str| {
         let crates = features(&[package]);
-        let mut unwanted = vec!["tokio", "mio", "rustls", "ring", "http", "h2", "graven-net", "prometheus"];
+        let mut unwanted =
+            vec!["tokio", "mio", "rustls", "aws-lc-rs", "http", "h2", "graven-net", "prometheus"];
         unwanted.extend(["raft", "protobuf", "slog"]);
         unwanted.retain(|name| crates.keys().any(|used| used.split(' ').next() == Some(name)));
         unwanted

@@ -4,8 +4,8 @@ use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use futures_util::future::BoxFuture;
-use ring::digest::{SHA256, digest};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::backup::point::Time;

@@ -3,9 +3,9 @@
 //! Indexes, terms and revisions do not show that: a copy of the data directory produces the same numbers for other
 //! changes. The proof is that the member's own changes since its anchor give the history's digest.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base::mutants::fault;
 use engine::View;
-use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::buffer::{ChangeBuffer, Entries};

@@ -12,10 +12,12 @@ use std::io::{self, Read as _};
 use std::ops::Range;
 use std::path::Path;
 
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
+use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
+use aws_lc_rs::{hkdf, hmac};
 use bytes::{Buf as _, BufMut as _};
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
-use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
-use ring::{hkdf, hmac};
+use rand::TryRng as _;
+use rand::rngs::SysRng;
 use server_base::encoding;
 
 use crate::backup::Error;
@@ -106,10 +108,13 @@ pub(crate) fn key_id(object: &[u8]) -> Option<u64> {
     take_header(&mut rest).map(|header| header.key_id)
 }
 
+/// From the kernel, because a generator in this process would repeat a salt in a copy of its memory.
 pub(crate) fn random() -> io::Result<[u8; SALT_BYTES]> {
-    let made = ring::rand::generate(&ring::rand::SystemRandom::new());
-    made.map(ring::rand::Random::expose)
-        .map_err(|_| io::Error::other("the system's random number generator failed"))
+    let mut bytes = [0; SALT_BYTES];
+    SysRng
+        .try_fill_bytes(&mut bytes)
+        .map_err(|_| io::Error::other("the system's random number generator failed"))?;
+    Ok(bytes)
 }
 
 fn take_header<'a>(rest: &mut &'a [u8]) -> Option<Header<'a>> {

@@ -4,8 +4,8 @@
 //!
 //! - Certificates are parsed (`certificate`) and chains are verified (`chain`) by Go's rules instead of webpki's.
 //! - PEM files (`pem`) and keys (`keys`) are read in every form that Go reads.
-//! - `--auto-tls` generates a self-signed CA certificate with a P-521 key (`p521`), which clients trust directly.
-//! - Cipher suites are offered in the order of Go's clients, so that a server does the same work for both.
+//! - `--auto-tls` generates a self-signed CA certificate, which clients trust directly.
+//! - Cipher suites and key exchanges are offered in the order of Go's clients, so that a server does the same work for both.
 
 mod certificate;
 mod chain;
@@ -14,7 +14,6 @@ mod error_text;
 mod files;
 mod general_name;
 mod keys;
-mod p521;
 mod pem;
 mod server_name;
 mod signature;
@@ -32,10 +31,11 @@ pub use chain::{PresentedChain, Side, TrustAnchors};
 pub use error_text::{Rejection, error_text, io_error_text};
 pub(crate) use files::parse_crl_file;
 pub use files::{Bundle, FileError, KeyPairError, certificates, parse_key_pair};
-pub use keys::{PrivateKey, PublicKey, RsaPrivateKey, RsaPublicKey, RsaScheme};
+pub use keys::{KeyKind, PrivateKey, PublicKey};
 pub use pem::read;
 use rustls::ClientConfig;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::{default_provider, kx_group};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 pub use server_name::server_name;
@@ -105,12 +105,11 @@ impl Settings {
     }
 }
 
-/// The `ring` provider, extended with P-521 and with cipher suites in the order of Go's clients.
+/// The default provider of rustls, with key exchanges and cipher suites in the order of Go's clients.
 pub fn provider() -> CryptoProvider {
-    #[expect(deprecated, reason = "it has no post-quantum key exchange, but builds in seconds")]
-    let mut provider = ring::default_provider();
-    provider.signature_verification_algorithms =
-        p521::add_algorithms(provider.signature_verification_algorithms);
+    let mut provider = default_provider();
+    provider.kx_groups =
+        vec![kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
     provider.cipher_suites.sort_by_key(|suite| {
         let name = format!("{:?}", suite.suite());
         ["AES_128", "AES_256"].iter().position(|cipher| name.contains(cipher)).unwrap_or(2)

@@ -1,16 +1,12 @@
-//! Public keys and signature algorithms. `ring` verifies the signatures, and RustCrypto those that `ring` lacks.
+//! The public keys and signature algorithms of certificates, by Go's rules.
 
-use p521::ecdsa::signature::hazmat::PrehashVerifier;
-use ring::digest;
-use ring::signature::{self as algorithms, RsaPublicKeyComponents, UnparsedPublicKey};
+use aws_lc_rs::digest;
+use aws_lc_rs::signature::{self as algorithms, ParsedPublicKey, RsaPublicKeyComponents, UnparsedPublicKey};
 use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::der::oid::db::{rfc5912, rfc8410};
 
 use crate::tls::der::{Der, INTEGER, NULL, SEQUENCE, constructed, oid_text};
-
-/// The limits of `ring`, which rounds the size of a modulus up to whole bytes.
-const MIN_RSA_BYTES: usize = 2048 / 8;
-const MAX_RSA_BYTES: usize = 8192 / 8;
+use crate::tls::keys::{RSA_BITS, bit_length};
 
 /// Go's limit.
 const MAX_RSA_EXPONENT: i64 = i32::MAX as i64;
@@ -132,14 +128,14 @@ impl<'a> PublicKey<'a> {
     }
 
     pub(crate) fn is_oversized(&self) -> bool {
-        matches!(self, PublicKey::Rsa { modulus, .. } if modulus.len() > MAX_RSA_BYTES)
+        matches!(self, PublicKey::Rsa { modulus, .. } if bit_length(modulus) > *RSA_BITS.end())
     }
 
     /// Describes the key if `verify` fails with it for every signature.
     pub(crate) fn unsupported(&self) -> Option<String> {
         let found = match self {
-            PublicKey::Rsa { modulus, .. } if !(MIN_RSA_BYTES..=MAX_RSA_BYTES).contains(&modulus.len()) => {
-                format!("an RSA key of {} bits", modulus.len() * 8 - modulus[0].leading_zeros() as usize)
+            PublicKey::Rsa { modulus, .. } if !RSA_BITS.contains(&bit_length(modulus)) => {
+                format!("an RSA key of {} bits", bit_length(modulus))
             }
             PublicKey::Ecdsa { curve: Curve::P224, .. } => "an ECDSA key on P-224".to_owned(),
             PublicKey::Other => "a key of an unsupported type".to_owned(),
@@ -167,9 +163,10 @@ impl<'a> PublicKey<'a> {
                 };
                 key.verify(parameters, message, signature).is_ok()
             }
-            (&PublicKey::Ecdsa { curve, point }, Algorithm::Ecdsa(digest)) => {
-                verify_ecdsa(curve, point, digest, message, signature).is_some()
-            }
+            (&PublicKey::Ecdsa { curve, point }, Algorithm::Ecdsa(digest)) => ecdsa(curve, digest)
+                .is_some_and(|algorithm| {
+                    UnparsedPublicKey::new(algorithm, point).verify(message, signature).is_ok()
+                }),
             (PublicKey::Ed25519(key), Algorithm::Ed25519) => {
                 UnparsedPublicKey::new(&algorithms::ED25519, key).verify(message, signature).is_ok()
             }
@@ -187,12 +184,16 @@ fn rsa_key(mut key: Der<'_>) -> Option<PublicKey<'_>> {
 fn ecdsa_key<'a>(mut parameters: Der<'_>, point: &'a [u8]) -> Result<PublicKey<'a>, &'static str> {
     const UNCOMPRESSED: u8 = 4;
     let oid = parameters.oid().ok_or("invalid ECDSA parameters")?;
-    let (curve, is_valid) = match ObjectIdentifier::from_bytes(oid) {
-        Ok(rfc5912::SECP_224_R_1) => (Curve::P224, point.len() == 1 + 2 * 28),
-        Ok(rfc5912::SECP_256_R_1) => (Curve::P256, p256::PublicKey::from_sec1_bytes(point).is_ok()),
-        Ok(rfc5912::SECP_384_R_1) => (Curve::P384, p384::PublicKey::from_sec1_bytes(point).is_ok()),
-        Ok(rfc5912::SECP_521_R_1) => (Curve::P521, p521::PublicKey::from_sec1_bytes(point).is_ok()),
+    let curve = match ObjectIdentifier::from_bytes(oid) {
+        Ok(rfc5912::SECP_224_R_1) => Curve::P224,
+        Ok(rfc5912::SECP_256_R_1) => Curve::P256,
+        Ok(rfc5912::SECP_384_R_1) => Curve::P384,
+        Ok(rfc5912::SECP_521_R_1) => Curve::P521,
         _ => return Err("unsupported elliptic curve"),
+    };
+    let is_valid = match ecdsa(curve, Digest::Sha256) {
+        Some(algorithm) => ParsedPublicKey::new(algorithm, point).is_ok(),
+        None => point.len() == 1 + 2 * 28,
     };
     match is_valid && point.first() == Some(&UNCOMPRESSED) {
         true => Ok(PublicKey::Ecdsa { curve, point }),
@@ -206,54 +207,44 @@ fn dsa_key(mut parameters: Der<'_>, mut key: Der<'_>) -> Option<PublicKey<'stati
     key.positive_integer().map(|_| PublicKey::Other)
 }
 
-fn verify_ecdsa(curve: Curve, point: &[u8], digest: Digest, message: &[u8], signature: &[u8]) -> Option<()> {
-    let with_ring = |algorithm: &'static algorithms::EcdsaVerificationAlgorithm| {
-        UnparsedPublicKey::new(algorithm, point).verify(message, signature).ok()
-    };
-    macro_rules! with_rust_crypto {
-        ($curve:ident) => {{
-            let key = $curve::ecdsa::VerifyingKey::from_sec1_bytes(point).ok()?;
-            let signature = $curve::ecdsa::DerSignature::from_bytes(signature).ok()?;
-            key.verify_prehash(digest::digest(digest.algorithm(), message).as_ref(), &signature).ok()
-        }};
-    }
-    match (curve, digest) {
-        (Curve::P224, _) => None,
-        (Curve::P256, Digest::Sha256) => with_ring(&algorithms::ECDSA_P256_SHA256_ASN1),
-        (Curve::P256, Digest::Sha384) => with_ring(&algorithms::ECDSA_P256_SHA384_ASN1),
-        (Curve::P256, Digest::Sha512) => with_rust_crypto!(p256),
-        (Curve::P384, Digest::Sha256) => with_ring(&algorithms::ECDSA_P384_SHA256_ASN1),
-        (Curve::P384, Digest::Sha384) => with_ring(&algorithms::ECDSA_P384_SHA384_ASN1),
-        (Curve::P384, Digest::Sha512) => with_rust_crypto!(p384),
-        (Curve::P521, _) => with_rust_crypto!(p521),
-    }
+/// `None` on P-224.
+fn ecdsa(curve: Curve, digest: Digest) -> Option<&'static algorithms::EcdsaVerificationAlgorithm> {
+    Some(match (curve, digest) {
+        (Curve::P224, _) => return None,
+        (Curve::P256, Digest::Sha256) => &algorithms::ECDSA_P256_SHA256_ASN1,
+        (Curve::P256, Digest::Sha384) => &algorithms::ECDSA_P256_SHA384_ASN1,
+        (Curve::P256, Digest::Sha512) => &algorithms::ECDSA_P256_SHA512_ASN1,
+        (Curve::P384, Digest::Sha256) => &algorithms::ECDSA_P384_SHA256_ASN1,
+        (Curve::P384, Digest::Sha384) => &algorithms::ECDSA_P384_SHA384_ASN1,
+        (Curve::P384, Digest::Sha512) => &algorithms::ECDSA_P384_SHA512_ASN1,
+        (Curve::P521, Digest::Sha256) => &algorithms::ECDSA_P521_SHA256_ASN1,
+        (Curve::P521, Digest::Sha384) => &algorithms::ECDSA_P521_SHA384_ASN1,
+        (Curve::P521, Digest::Sha512) => &algorithms::ECDSA_P521_SHA512_ASN1,
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use p521::ecdsa::signature::hazmat::PrehashSigner;
-
     use super::*;
+
+    /// Each line has a curve, a digest, a public point and its signature of `message`. OpenSSL 3 has made them.
+    const SIGNATURES: &str = include_str!("../../tests/keys/ecdsa-signatures.txt");
 
     #[test]
     fn verifies_ecdsa_with_every_digest_on_every_curve() {
-        macro_rules! check {
-            ($library:ident, $curve:expr, $key_bytes:expr) => {
-                let secret = $library::ecdsa::SigningKey::from_slice(&[1; $key_bytes]).unwrap();
-                let point = secret.verifying_key().to_sec1_point(false);
-                let key = PublicKey::Ecdsa { curve: $curve, point: point.as_bytes() };
-                for digest in [Digest::Sha256, Digest::Sha384, Digest::Sha512] {
-                    let hash = digest::digest(digest.algorithm(), b"message");
-                    let signature: $library::ecdsa::DerSignature =
-                        secret.sign_prehash(hash.as_ref()).unwrap();
-                    assert!(key.verify(Algorithm::Ecdsa(digest), b"message", signature.as_bytes()));
-                    assert!(!key.verify(Algorithm::Ecdsa(digest), b"massage", signature.as_bytes()));
-                    assert!(!key.verify(Algorithm::RsaPss(digest), b"message", signature.as_bytes()));
-                }
-            };
+        use base64::prelude::{BASE64_STANDARD, Engine as _};
+
+        let mut lines = SIGNATURES.lines().map(|line| line.split(' ').collect::<Vec<_>>());
+        for curve in [Curve::P256, Curve::P384, Curve::P521] {
+            for digest in [Digest::Sha256, Digest::Sha384, Digest::Sha512] {
+                let line = lines.next().unwrap();
+                assert_eq!(line[..2], [format!("{curve:?}"), format!("{digest:?}")]);
+                let [point, signature] = [line[2], line[3]].map(|text| BASE64_STANDARD.decode(text).unwrap());
+                let key = PublicKey::Ecdsa { curve, point: &point };
+                assert!(key.verify(Algorithm::Ecdsa(digest), b"message", &signature));
+                assert!(!key.verify(Algorithm::Ecdsa(digest), b"massage", &signature));
+                assert!(!key.verify(Algorithm::RsaPss(digest), b"message", &signature));
+            }
         }
-        check!(p256, Curve::P256, 32);
-        check!(p384, Curve::P384, 48);
-        check!(p521, Curve::P521, 66);
     }
 }

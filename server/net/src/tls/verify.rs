@@ -14,6 +14,7 @@ use crate::tls::signature::{Algorithm, Curve, Digest, PublicKey};
 const SCHEMES: [(SignatureScheme, Algorithm); 10] = [
     (SignatureScheme::ECDSA_NISTP384_SHA384, Algorithm::Ecdsa(Digest::Sha384)),
     (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::Ecdsa(Digest::Sha256)),
+    (SignatureScheme::ECDSA_NISTP521_SHA512, Algorithm::Ecdsa(Digest::Sha512)),
     (SignatureScheme::ED25519, Algorithm::Ed25519),
     (SignatureScheme::RSA_PSS_SHA512, Algorithm::RsaPss(Digest::Sha512)),
     (SignatureScheme::RSA_PSS_SHA384, Algorithm::RsaPss(Digest::Sha384)),
@@ -21,7 +22,6 @@ const SCHEMES: [(SignatureScheme, Algorithm); 10] = [
     (SignatureScheme::RSA_PKCS1_SHA512, Algorithm::RsaPkcs1(Digest::Sha512)),
     (SignatureScheme::RSA_PKCS1_SHA384, Algorithm::RsaPkcs1(Digest::Sha384)),
     (SignatureScheme::RSA_PKCS1_SHA256, Algorithm::RsaPkcs1(Digest::Sha256)),
-    (SignatureScheme::ECDSA_NISTP521_SHA512, Algorithm::Ecdsa(Digest::Sha512)),
 ];
 
 /// The signature schemes that this side advertises.
@@ -67,11 +67,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offers_the_schemes_of_the_provider() {
-        assert_eq!(
-            offered_schemes(),
-            crate::tls::provider().signature_verification_algorithms.supported_schemes()
-        );
+    fn offers_the_schemes_of_the_provider_except_ml_dsa() {
+        let mut known = crate::tls::provider().signature_verification_algorithms.supported_schemes();
+        known.retain(|scheme| !format!("{scheme:?}").starts_with("ML_DSA"));
+        assert_eq!(offered_schemes(), known);
     }
 
     #[test]

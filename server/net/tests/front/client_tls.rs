@@ -18,6 +18,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -69,6 +70,45 @@ fn get_name(address: SocketAddr, mut config: rustls::ClientConfig) -> io::Result
     let response = connection.exchange("GET /name HTTP/1.0\r\n\r\n")?;
     // Fails if the server omits the TLS `close_notify`.
     Ok(response.body + &connection.read_until_closed()?)
+}
+
+#[tokio::test]
+async fn a_client_sends_one_hello_whichever_key_exchange_it_prefers() {
+    use rustls::HandshakeKind::{Full, Resumed};
+    use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+
+    let (dir, ca) = (memory_dir(), TestCa::new());
+    ca.identity("server").write(dir.path(), "server");
+    let server = start(settings(dir.path(), None));
+    // A client has key shares for its first group, and for X25519 if that is a part of it. The first list is Go's.
+    let lists = [
+        vec![X25519MLKEM768, X25519, SECP256R1, SECP384R1],
+        vec![X25519, SECP256R1, SECP384R1],
+        vec![X25519, SECP256R1, SECP384R1, X25519MLKEM768],
+        vec![SECP256R1, SECP384R1, X25519],
+        vec![SECP384R1, X25519, SECP256R1],
+    ];
+    for kx_groups in lists {
+        let first = kx_groups[0].name();
+        let provider = rustls::crypto::CryptoProvider { kx_groups, ..net::tls::provider() };
+        let verifier = net::tls::server_verifier(net::tls::certificates(ca.pem().as_bytes()).unwrap());
+        let config =
+            rustls::ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(&[&TLS13]);
+        let config =
+            config.unwrap().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+        let connector = TlsConnector::from(Arc::new(config));
+        for kind in [Full, Resumed] {
+            let socket = TcpStream::connect(server.address).await.unwrap();
+            let mut stream =
+                within(connector.connect("localhost".try_into().unwrap(), socket)).await.unwrap();
+            let connection = stream.get_ref().1;
+            let group = connection.negotiated_key_exchange_group().map(|group| group.name());
+            assert_eq!((connection.handshake_kind(), group), (Some(kind), Some(first)));
+            // The ticket precedes the response.
+            stream.write_all(b"GET /name HTTP/1.0\r\n\r\n").await.unwrap();
+            within(stream.read_to_end(&mut Vec::new())).await.unwrap();
+        }
+    }
 }
 
 #[tokio::test]

@@ -33,11 +33,10 @@ fn verified_schemes(pair: &CertifiedKey) -> Vec<SignatureScheme> {
 }
 
 #[test]
-fn signs_with_keys_that_ring_does_not_read() {
+fn signs_with_unusual_keys() {
     for (name, schemes) in [
         ("rsa-2560", 6),
         ("rsa-exponent-3", 6),
-        ("rsa-three-primes", 6),
         ("p256-without-public-key", 1),
         ("p384-without-public-key", 1),
         ("p521-without-public-key", 1),
@@ -63,6 +62,7 @@ fn the_label_of_a_key_does_not_decide_its_format() {
 fn a_rejected_key_is_named_for_what_it_is() {
     for (name, expected) in [
         ("rsa-1024", "the RSA key has 1024 bits; use one of 2048 to"),
+        ("rsa-three-primes", "the RSA key has more than two primes"),
         ("secp256k1", "is not supported; use RSA, ECDSA on P-256"),
         ("encrypted", "it is encrypted; decrypt it with"),
     ] {

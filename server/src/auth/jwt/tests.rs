@@ -1,6 +1,6 @@
 use std::path::PathBuf;
 
-use ring::hmac;
+use aws_lc_rs::hmac;
 
 use super::*;
 
@@ -83,7 +83,7 @@ const ROOT: &str = r#"{"username":"root","revision":4,"exp":99999999999}"#;
 fn wrongly_signed(genuine: Signer<'_>) -> Vec<String> {
     let public = std::fs::read(format!("{KEYS}rsa.pub")).unwrap();
     let text = String::from_utf8(public.clone()).unwrap();
-    let other_key = ring::signature::Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
+    let other_key = aws_lc_rs::signature::Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
     let with = |secret: &[u8], message: &[u8]| {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), message).as_ref().to_vec()
     };
@@ -268,10 +268,8 @@ fn reads_key_files_as_etcd_does() {
     }
 }
 
-/// `ring` neither signs nor verifies with such a key.
 #[test]
-fn signs_and_verifies_with_more_than_8192_bits() {
-    let jwt = open("RS256", None, Some("rsa-8448.pem")).unwrap();
-    let signature = jwt.key.sign(b"message").unwrap();
-    assert!(jwt.key.verify(b"message", &signature) && !jwt.key.verify(b"massage", &signature));
+fn a_key_with_more_than_8192_bits_is_rejected_with_the_limit() {
+    let error = open("RS256", None, Some("rsa-8448.pem")).err().unwrap().to_string();
+    assert!(error.ends_with("the RSA key has 8448 bits; use one of 2048 to 8192 bits"), "{error}");
 }

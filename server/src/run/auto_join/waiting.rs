@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use aws_lc_rs::rand::{self, SystemRandom};
 use base::threads::lock;
 use net::front::http::HttpResponse;
 use net::front::loops::Listener;
 use peers::{Client, PageServer, Request};
 use replication::Identity;
-use ring::rand::{self, SystemRandom};
 use serde::{Deserialize, Serialize};
 use state::data_dir::{DataDir, DataDirError, has_wal};
 use tokio::runtime::{self, Runtime};

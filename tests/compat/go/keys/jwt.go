@@ -3,6 +3,7 @@ package main
 // Trials of the keys for --auth-token jwt. Tokens must be valid in both directions.
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -101,10 +102,14 @@ func tryTokenKeys(t *trial) (bool, error) {
 	method := t.method(key)
 	option := "jwt,sign-method=" + method.Alg()
 	var privateFile, publicFile file
+	var limit string
 	given := choose(t, []form[[2]bool]{{"both keys", 2, [2]bool{true, true}}, {"private", 2, [2]bool{true, false}}, {"public", 1, [2]bool{false, true}}})
 	if given[0] {
 		privateFile = t.file(1, t.relabel(t.privateBlock(key)))
 		option += ",priv-key=" + t.write("jwt.key", privateFile)
+		if len(privateFile.reference) > 0 {
+			limit = t.privateLimit(key)
+		}
 	}
 	if given[1] {
 		if len(privateFile.reference) > 0 && t.Intn(10) == 0 {
@@ -131,7 +136,7 @@ func tryTokenKeys(t *trial) (bool, error) {
 			got = exchangeTokens(m.Address, token, private != nil, public)
 		}
 	}
-	return verdict == nil, compare(verdict, got, key.limit, "jwt.key", "jwt.pub", "keys don't match", "missing key data")
+	return verdict == nil, compare(verdict, got, cmp.Or(limit, key.limit), "jwt.key", "jwt.pub", "keys don't match", "missing key data")
 }
 
 func exchangeTokens(address, token string, canSign bool, public crypto.PublicKey) error {

@@ -29,7 +29,7 @@ func generateKeys(seed int64) []key {
 	random := rand.New(rand.NewSource(seed))
 	keys := []key{
 		{"RSA 1024", 1, rsaKey(random, 65537, 1024, 512, 512), "1024 bits"},
-		{"RSA 2047", 2, rsaKey(random, 65537, 2047, 1024, 1024), ""},
+		{"RSA 2047", 2, rsaKey(random, 65537, 2047, 1024, 1024), "2047 bits"},
 		{"RSA 2048", 6, rsaKey(random, 65537, 2048, 1024, 1024), ""},
 		{"RSA 2048, exponent 3", 2, rsaKey(random, 3, 2048, 1024, 1024), ""},
 		{"RSA 2048, unequal primes", 2, rsaKey(random, 65537, 2048, 1088, 960), ""},
@@ -130,6 +130,22 @@ func split(der []byte) [][]byte {
 // The attributes that Windows adds to an exported key.
 var keyUsage = element(0xa0, sequence(oid(2, 5, 29, 15), element(0x31, bitString([]byte{0x10}))))
 
+const withoutCRT = "PKCS #1 without CRT values"
+
+// privateLimit is like key.limit, for the file that privateBlock has written in this trial.
+func (t *trial) privateLimit(key key) string {
+	private, isRSA := key.Signer.(*rsa.PrivateKey)
+	switch {
+	case key.limit != "" || !isRSA:
+		return key.limit
+	case slices.Contains(t.forms, withoutCRT):
+		return "lacks its CRT values"
+	case len(private.Primes) > 2:
+		return "more than two primes"
+	}
+	return ""
+}
+
 // privateBlock encodes a private key in one of its forms.
 func (t *trial) privateBlock(key key) block {
 	algorithm := split(must(x509.MarshalPKIXPublicKey(key.Public())))[0]
@@ -146,7 +162,7 @@ func (t *trial) privateBlock(key key) block {
 		wrong := func(at int) block { return pkcs1(slices.Replace(slices.Clone(parts), at, at+1, integer(65539))...) }
 		forms = []form[block]{
 			{"PKCS #1", 12, pkcs1(parts...)},
-			{"PKCS #1 without CRT values", 3, pkcs1(parts[:6]...)},
+			{withoutCRT, 3, pkcs1(parts[:6]...)},
 			{"PKCS #8 without NULL", 3, pkcs8(sequence(split(algorithm)[0]), inner)},
 			{"PKCS #8 for PSS only", 1, pkcs8(sequence(oid(1, 2, 840, 113549, 1, 1, 10)), inner)},
 			{"a wrong number", 2, wrong(3 + t.Intn(6))},

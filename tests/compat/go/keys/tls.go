@@ -47,7 +47,7 @@ func (t *trial) pair() pair {
 	})
 	certificate, key := t.file(1, blocks[0]...), t.file(1, blocks[1]...)
 	loaded, verdict := tls.X509KeyPair(certificate.reference, key.reference)
-	return pair{t.write("own.crt", certificate), t.write("own.key", key), loaded.Certificate, verdict, own.limit}
+	return pair{t.write("own.crt", certificate), t.write("own.key", key), loaded.Certificate, verdict, t.privateLimit(own)}
 }
 
 // sameChain checks that the other side presented the certificates that Go reads from the file. If Go reads none, any

@@ -61,11 +61,15 @@ impl Tls {
         let stream = match read_client_hello(&mut socket).await? {
             ClientHello::Accepted(hello) => {
                 server_name.push_str(hello.client_hello().server_name().unwrap_or_default());
-                let handshake = StartHandshake::from_parts(*hello, socket).into_stream(self.config(serves));
+                let groups = hello.client_hello().named_groups().unwrap_or_default();
+                let config = self.config_for_groups(serves, groups).map_err(io::Error::other)?;
+                let handshake = StartHandshake::from_parts(*hello, socket).into_stream(config);
                 verifier::with_reason(Box::pin(handshake)).await?
             }
             ClientHello::InvalidServerName(received) => {
-                let config = self.config_for_invalid_server_name(serves).map_err(io::Error::other)?;
+                let groups = invalid_server_name::offered_groups(&received).unwrap_or_default();
+                let config =
+                    self.config_for_invalid_server_name(serves, &groups).map_err(io::Error::other)?;
                 verifier::with_reason(Box::pin(invalid_server_name::accept(socket, received, config))).await?
             }
         };

@@ -15,7 +15,8 @@ use std::sync::{Arc, LazyLock};
 use rustls::crypto::hash::{Context, Hash, HashAlgorithm, Output};
 use rustls::crypto::{CipherSuiteCommon, CryptoProvider};
 use rustls::{
-    HandshakeKind, ServerConfig, ServerConnection, SupportedCipherSuite, Tls12CipherSuite, Tls13CipherSuite,
+    HandshakeKind, NamedGroup, ServerConfig, ServerConnection, SupportedCipherSuite, Tls12CipherSuite,
+    Tls13CipherSuite,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
@@ -26,6 +27,7 @@ use crate::front::net::NetStream;
 /// Extension types. The second is from the range for private use.
 const SERVER_NAME: [u8; 2] = [0, 0];
 const HIDDEN_SERVER_NAME: [u8; 2] = [0xff, 0x53];
+const SUPPORTED_GROUPS: [u8; 2] = [0, 10];
 
 const HANDSHAKE_RECORD: u8 = 22;
 const RECORD_HEADER_BYTES: usize = 5;
@@ -117,6 +119,16 @@ impl Handshake {
         }
         Ok(())
     }
+}
+
+/// The groups that the `ClientHello` in these records offers for the key exchange. `None` unless the first record has all
+/// of it.
+pub(super) fn offered_groups(records: &[u8]) -> Option<Vec<NamedGroup>> {
+    let hello = records.get(RECORD_HEADER_BYTES..vector_end(records, RECORD_HEADER_BYTES - 2, 2)?)?;
+    // After the extension's type and its length.
+    let list = extension_offset(hello, SUPPORTED_GROUPS)? + 4;
+    let (groups, _) = hello.get(list + 2..vector_end(hello, list, 2)?)?.as_chunks();
+    Some(groups.iter().map(|group| u16::from_be_bytes(*group).into()).collect())
 }
 
 /// Restores the server name if these handshake messages start with a `ClientHello`.
@@ -234,7 +246,7 @@ impl Context for RestoringContext {
 
 #[cfg(test)]
 mod tests {
-    use rustls::crypto::ring::kx_group;
+    use rustls::crypto::aws_lc_rs::kx_group;
     use rustls::version::{TLS12, TLS13};
     use tokio::net::UnixStream;
     use tokio_rustls::TlsConnector;
@@ -259,7 +271,7 @@ mod tests {
             versions: (Version::Tls12, Version::Tls13),
         })
         .unwrap();
-        let usual = tls.config_for_invalid_server_name(Protocols::EVERYTHING).unwrap();
+        let usual = tls.config_for_invalid_server_name(Protocols::EVERYTHING, &[]).unwrap();
         // The client sends no key share for this group at first.
         let p256 =
             CryptoProvider { kx_groups: vec![kx_group::SECP256R1], ..(**usual.crypto_provider()).clone() };
@@ -283,6 +295,18 @@ mod tests {
             client.write_u8(7).await.unwrap();
             assert_eq!(server.read_u8().await.unwrap(), 7);
         }
+    }
+
+    #[test]
+    fn the_offered_groups_are_read_from_a_complete_record() {
+        let config = client_config(&[&TestCa::new()], None, &[&TLS13]);
+        let expected: Vec<_> = config.crypto_provider().kx_groups.iter().map(|group| group.name()).collect();
+        let mut client =
+            rustls::ClientConnection::new(config.into(), "localhost".try_into().unwrap()).unwrap();
+        let mut record = Vec::new();
+        client.write_tls(&mut record).unwrap();
+        assert_eq!(offered_groups(&record), Some(expected));
+        (0..record.len()).for_each(|length| assert_eq!(offered_groups(&record[..length]), None));
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod certificate_file;
 mod connector;
 mod handshake;
 mod invalid_server_name;
+mod key_exchange;
 mod reload;
 mod suites;
 mod trust;
@@ -38,11 +39,11 @@ pub use handshake::FailedHandshakes;
 use handshake::Rejections;
 pub use reload::ClientCertificateMonitor;
 use reload::Reloadable;
-use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::Ticketer;
+use rustls::crypto::aws_lc_rs::Ticketer;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{NamedGroup, ServerConfig};
 pub use suites::{Suite, Version};
 use trust::{Rules, Trust};
 use verifier::Verifier;
@@ -206,9 +207,31 @@ impl Tls {
         Arc::clone(if serves.grpc { &config.all } else { &config.http })
     }
 
-    /// Like `config`, for the handshakes of `invalid_server_name`. Their sessions are not resumed.
-    fn config_for_invalid_server_name(&self, serves: Protocols) -> Result<Arc<ServerConfig>, TlsError> {
+    /// Like `config`, for a client that offers these groups for the key exchange.
+    fn config_for_groups(
+        &self,
+        serves: Protocols,
+        groups: &[NamedGroup],
+    ) -> Result<Arc<ServerConfig>, TlsError> {
         let usual = self.config(serves);
+        let Some(provider) = key_exchange::provider_for(groups, usual.crypto_provider()) else {
+            return Ok(usual);
+        };
+        let verifier = lock(&self.state).config.verifier.clone();
+        let mut config = base_config(&self.settings, provider, verifier, Arc::clone(&usual.cert_resolver))?;
+        config.alpn_protocols.clone_from(&usual.alpn_protocols);
+        config.ticketer = Arc::clone(&usual.ticketer);
+        config.send_tls13_tickets = usual.send_tls13_tickets;
+        Ok(Arc::new(config))
+    }
+
+    /// Like `config_for_groups`, for the handshakes of `invalid_server_name`. Their sessions are not resumed.
+    fn config_for_invalid_server_name(
+        &self,
+        serves: Protocols,
+        groups: &[NamedGroup],
+    ) -> Result<Arc<ServerConfig>, TlsError> {
+        let usual = self.config_for_groups(serves, groups)?;
         let verifier = lock(&self.state).config.verifier.clone();
         let verifier = verifier.map(|verifier| Arc::new(verifier.restoring_server_name()));
         let provider = invalid_server_name::restoring_provider(usual.crypto_provider());

@@ -1,13 +1,15 @@
 //! Private and public keys, for TLS and for signed tokens.
 //!
 //! The key's contents decide its format, not the PEM label, and every encoding that Go's `crypto/x509` reads is read.
-//! The types of the `pkcs8` and `sec1` crates reject some of them, so this module extracts the numbers with `der`.
-//! `ring` and the RustCrypto crates validate the numbers and compute all signatures.
+//! `aws-lc-rs` rejects some of them, and gives no reason that a user could act on. So this module extracts the numbers
+//! with `der`, and leaves their validation and all signatures to that library.
 
+mod algorithm;
 mod private;
 mod public;
 mod rsa;
 
+pub use algorithm::KeyKind;
 pub use private::PrivateKey;
 pub use public::PublicKey;
-pub use rsa::{RsaPrivateKey, RsaPublicKey, RsaScheme};
+pub(super) use rsa::{RSA_BITS, bit_length};

@@ -2,36 +2,30 @@
 
 use std::sync::Arc;
 
-use p256::pkcs8::EncodePrivateKey as _;
-use ring::signature::{Ed25519KeyPair, KeyPair as _};
-use rustls::crypto::ring::sign::any_supported_type;
+use aws_lc_rs::encoding::AsDer as _;
+use aws_lc_rs::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaKeyPair};
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::SigningKey;
 
-use super::public::{Algorithm, Curve, PublicKey};
-use super::rsa::RsaPrivateKey;
+use super::algorithm::{Algorithm, Curve, KeyKind};
+use super::public::PublicKey;
+use super::rsa;
 use crate::tls::der::{
     Der, Element, INTEGER, OCTET_STRING, OID, SEQUENCE, constructed, without_leading_zeros,
 };
 use crate::tls::pem::{Block, Pem};
-
-/// A PKCS #8 document up to the 32 bytes of an Ed25519 seed.
-const ED25519_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 const MALFORMED: &str = "it is not a key in PKCS #1, PKCS #8 or SEC 1 form";
 
 /// A validated private key.
 pub enum PrivateKey {
     /// RSA.
-    Rsa(RsaPrivateKey),
-    /// ECDSA on P-256.
-    P256(p256::SecretKey),
-    /// ECDSA on P-384.
-    P384(p384::SecretKey),
-    /// ECDSA on P-521.
-    P521(p521::SecretKey),
-    /// The seed of an Ed25519 key.
-    Ed25519([u8; 32]),
+    Rsa(RsaKeyPair),
+    /// ECDSA. It signs with its curve's own digest, and its signatures have a fixed length, as in a signed token.
+    Ecdsa(KeyKind, EcdsaKeyPair),
+    /// Ed25519.
+    Ed25519(Ed25519KeyPair),
 }
 
 impl PrivateKey {
@@ -61,7 +55,7 @@ impl PrivateKey {
         let all = Der(der).any().and_then(Element::fields).ok_or(MALFORMED)?;
         let tags: Vec<u8> = all.iter().map(|field| field.tag).collect();
         match tags[..] {
-            [INTEGER, INTEGER, ..] => RsaPrivateKey::from_pkcs1(der).map(PrivateKey::Rsa),
+            [INTEGER, INTEGER, ..] => rsa::key_pair(der).map(PrivateKey::Rsa),
             [INTEGER, OCTET_STRING, ..] => PrivateKey::from_sec1(der, None),
             [INTEGER, SEQUENCE, OCTET_STRING, ..] => PrivateKey::from_pkcs8(all[1], all[2].contents),
             _ => Err(MALFORMED.into()),
@@ -70,11 +64,12 @@ impl PrivateKey {
 
     fn from_pkcs8(algorithm: Element<'_>, key: &[u8]) -> Result<PrivateKey, String> {
         match Algorithm::parse(algorithm)? {
-            Algorithm::Rsa => RsaPrivateKey::from_pkcs1(key).map(PrivateKey::Rsa),
+            Algorithm::Rsa => rsa::key_pair(key).map(PrivateKey::Rsa),
             Algorithm::Ecdsa(parameters) => PrivateKey::from_sec1(key, parameters),
             Algorithm::Ed25519 => {
                 let seed = Der(key).any().and_then(|seed| seed.of(OCTET_STRING));
-                Ok(PrivateKey::Ed25519(seed.and_then(|seed| seed.try_into().ok()).ok_or(MALFORMED)?))
+                let seed = seed.filter(|seed| seed.len() == 32).ok_or(MALFORMED)?;
+                Ok(PrivateKey::Ed25519(Ed25519KeyPair::from_seed_unchecked(seed).map_err(|_| MALFORMED)?))
             }
         }
     }
@@ -87,44 +82,40 @@ impl PrivateKey {
         let scalar = scalar.filter(|_| version.of(INTEGER) == Some(&[1])).ok_or(MALFORMED)?;
         let inner_curve = rest.first().and_then(|curve| Der(curve.of(constructed(0))?).any());
         let curve = outer_curve.filter(|curve| curve.tag == OID).or(inner_curve);
-        let key = match Curve::from_parameters(curve)? {
-            Curve::P256 => p256::SecretKey::from_slice(&padded(scalar, 32)).map(PrivateKey::P256),
-            Curve::P384 => p384::SecretKey::from_slice(&padded(scalar, 48)).map(PrivateKey::P384),
-            Curve::P521 => p521::SecretKey::from_slice(&padded(scalar, 66)).map(PrivateKey::P521),
-        };
-        key.map_err(|_| "the ECDSA key is out of range for its curve".to_owned())
+        let curve = Curve::from_parameters(curve)?;
+        let pair = bare_sec1(scalar, curve.bytes)
+            .and_then(|der| EcdsaKeyPair::from_private_key_der(curve.algorithm, &der).ok());
+        Ok(PrivateKey::Ecdsa(curve.kind, pair.ok_or("the ECDSA key is out of range for its curve")?))
     }
 
     /// The matching public key.
     pub fn public_key(&self) -> PublicKey {
-        match self {
-            PrivateKey::Rsa(key) => PublicKey::Rsa(key.public_key().clone()),
-            PrivateKey::P256(key) => PublicKey::P256(key.public_key()),
-            PrivateKey::P384(key) => PublicKey::P384(key.public_key()),
-            PrivateKey::P521(key) => PublicKey::P521(key.public_key()),
-            PrivateKey::Ed25519(seed) => {
-                let pair = Ed25519KeyPair::from_seed_unchecked(seed).expect("any 32 bytes are a seed");
-                PublicKey::Ed25519(pair.public_key().as_ref().try_into().expect("a public key has 32 bytes"))
-            }
-        }
+        let (kind, bytes) = match self {
+            PrivateKey::Rsa(pair) => (KeyKind::Rsa, pair.public_key().as_ref()),
+            PrivateKey::Ecdsa(kind, pair) => (*kind, pair.public_key().as_ref()),
+            PrivateKey::Ed25519(pair) => (KeyKind::Ed25519, pair.public_key().as_ref()),
+        };
+        PublicKey { kind, bytes: bytes.to_vec() }
     }
 
-    /// `ring` reads only one encoding of each key, so this encodes the key again.
+    /// rustls takes only an encoded key.
     pub(crate) fn into_signing_key(self) -> Result<Arc<dyn SigningKey>, String> {
         let pkcs8 = match self {
-            PrivateKey::Rsa(key) => return Ok(Arc::new(key)),
-            PrivateKey::P521(key) => return Ok(crate::tls::p521::signing_key(&key)),
-            PrivateKey::P256(key) => key.to_pkcs8_der().map(|der| der.as_bytes().to_vec()),
-            PrivateKey::P384(key) => key.to_pkcs8_der().map(|der| der.as_bytes().to_vec()),
-            PrivateKey::Ed25519(seed) => Ok([ED25519_PREFIX, &seed].concat()),
+            PrivateKey::Rsa(pair) => pair.as_der().map(|der| der.as_ref().to_vec()),
+            PrivateKey::Ecdsa(_, pair) => pair.to_pkcs8v1().map(|der| der.as_ref().to_vec()),
+            PrivateKey::Ed25519(pair) => pair.to_pkcs8v1().map(|der| der.as_ref().to_vec()),
         };
-        let pkcs8 = pkcs8.map_err(|error| error.to_string())?;
+        let pkcs8 = pkcs8.map_err(|_| "the key cannot be encoded")?;
         any_supported_type(&PrivateKeyDer::Pkcs8(pkcs8.into())).map_err(|error| error.to_string())
     }
 }
 
-/// Some tools remove leading zeros from the scalar, and others add one. A scalar that is too large stays too long.
-fn padded(scalar: &[u8], length: usize) -> Vec<u8> {
+/// An `ECPrivateKey` with only its version and a scalar of `length` bytes. `None` if the scalar is too large.
+///
+/// Some tools remove leading zeros from the scalar, and others add one.
+fn bare_sec1(scalar: &[u8], length: usize) -> Option<Vec<u8>> {
     let digits = without_leading_zeros(scalar);
-    [&vec![0; length.saturating_sub(digits.len())], digits].concat()
+    let zeros = vec![0; length.checked_sub(digits.len())?];
+    let head = [SEQUENCE, 5 + length as u8, INTEGER, 1, 1, OCTET_STRING, length as u8];
+    Some([&head[..], &zeros, digits].concat())
 }
