@@ -5,7 +5,7 @@ use entries::{Limits, PeerProgress};
 
 use super::raft_rs::{Progress, ProgressState, RaftError, RaftMessage, SnapshotStatus};
 use super::{MAX_INFLIGHT_MESSAGES, Node};
-use crate::node::outbound::MAX_MESSAGE_BYTES;
+use crate::node::outbox::MAX_MESSAGE_BYTES;
 use crate::transport::{Message, MessageKind, SnapshotDelivery};
 use crate::witness::is_witness;
 

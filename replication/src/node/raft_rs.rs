@@ -14,7 +14,7 @@ use raft::{CAMPAIGN_ELECTION, RawNode, ReadOnlyOption};
 pub(super) use raft::{Error as RaftError, ProgressState, Ready, SnapshotStatus, StateRole};
 
 use super::log::{EntryTotals, MemoryLog};
-use super::outbound::MAX_MESSAGE_BYTES;
+use super::outbox::MAX_MESSAGE_BYTES;
 use super::ready::hard_state;
 use super::{MAX_INFLIGHT_MESSAGES, NodeConfig, logger};
 

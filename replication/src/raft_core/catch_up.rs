@@ -9,7 +9,8 @@ use entries::{Config, Error, Followers, ReplicatedState};
 use super::RaftCore;
 use crate::node::Node;
 use crate::storage::Storage;
-use crate::storage::job::{LogRead, LogWrite, ReadResult, Readers};
+use crate::storage::job::LogWrite;
+use crate::storage::read_job::{LogRead, ReadResult, Readers};
 use crate::transport::DiskCatchUp;
 
 pub(super) struct CatchUp {

@@ -8,6 +8,9 @@
 //! prefix is a valid raft log. An output's votes and acknowledgments are sent only when `durable_output` has reached it,
 //! so no peer counts on a batch that is lost.
 
+mod erasure;
+mod read_job;
+
 pub(crate) mod batches;
 pub(crate) mod job;
 pub(crate) mod space;
@@ -20,7 +23,8 @@ use std::time::Duration;
 use entries::Error;
 
 use self::batches::{Batch, Batches};
-use self::job::{Erasure, Job, LogWrite, NewLog, Task};
+use self::erasure::Erasure;
+use self::job::{Job, LogWrite, NewLog, Task};
 use crate::node::ready::Persist;
 
 #[derive(Default)]

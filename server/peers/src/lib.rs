@@ -42,6 +42,7 @@ mod stream_writer;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 mod transport;
 
 use std::fs::File;

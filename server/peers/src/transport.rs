@@ -1,5 +1,7 @@
 //! The transport's public handle.
 
+mod duplicate;
+
 use std::hash::{BuildHasher as _, RandomState};
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -11,19 +13,18 @@ use replication::{Flush, Message, MessageKind};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+use self::duplicate::find_duplicate;
 use crate::client::{Client, Request, Response};
 use crate::codec::SnapshotHeader;
-use crate::dial::Url;
 use crate::error::Error;
-use crate::headers::hex;
+use crate::headers::{self, hex};
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::peer::PeerKind;
 use crate::rejection::LogLimiter;
 use crate::server::Server;
 use crate::shared::TransportState;
-use crate::tasks::probe;
-use crate::{HttpHandler, Raft, headers, lock, snapshot, tasks};
+use crate::{HttpHandler, Raft, lock, snapshot, tasks};
 
 /// The transport of one member. Cheap to clone; it runs until [`Peers::stop`].
 #[derive(Clone)]
@@ -199,34 +200,5 @@ impl Flush for Peers {
             let Some(writer) = lock(&self.0.unflushed).pop_front() else { return };
             writer.flush();
         }
-    }
-}
-
-// Two processes with one member ID, such as a member and a copy of its data directory.
-//
-// The member is the process that listens at the peer URLs in the membership. Its peers read its streams from there,
-// and so learn its `headers::PROCESS`. While such a stream is open, they reject the requests of any other process
-// with that ID.
-//
-// A rejection alone does not stop a process: after a crash of its machine, its predecessor's stream may seem open
-// until the read timeout. It stops once it has found the other process at its own URL.
-
-/// The minimum time between two searches for the other process.
-const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Returns the URL of this member at which another process has its ID. Searches after each rejection by a peer.
-async fn find_duplicate(peers: Peers) -> Url {
-    let shared = &peers.0;
-    loop {
-        shared.rejected_as_duplicate.notified().await;
-        let urls = lock(&shared.membership).local_urls();
-        for url in urls {
-            let request = peers.with_process(Request::get(probe::PATH));
-            let response = shared.client.send_unlimited(&url, request, shared.options.read_timeout).await;
-            if response.is_ok_and(|response| peers.is_from_duplicate(&response) == Some(true)) {
-                return url;
-            }
-        }
-        tokio::time::sleep(SEARCH_INTERVAL).await;
     }
 }

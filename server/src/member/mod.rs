@@ -14,6 +14,7 @@
 //! `continuation.rs` ends the work of a call whose client has left.
 
 mod assembly;
+mod cancellation;
 mod cluster;
 mod continuation;
 mod environment;

@@ -29,6 +29,7 @@ mod start_log;
 mod storage;
 mod takeover;
 mod users;
+mod warm_up;
 mod witness_host;
 
 use std::net::SocketAddr;

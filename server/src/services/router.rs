@@ -321,8 +321,7 @@ fn dispatch_admin(path: &str, admission: Admission<'_>) -> Outcome {
     }
 }
 
-// The services About and Replica: which program this member runs, and how far it or its learners are behind.
-
+/// How far this member or its learners are behind.
 fn replica_status(member: &Arc<Member>, call: Call<'_>, _: Admitted<ReplicaStatusRequest>) -> Outcome {
     Frame::encode(&member.replica_status(), call.buffer).into()
 }

@@ -1,20 +1,24 @@
 //! The byte stream under HTTP/1.1 and HTTP/2 (TCP, a Unix socket, or TLS over either), and a connection's properties.
 
+mod revocable;
+
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use base::mutants::fault;
-use futures_util::task::AtomicWaker;
 use rustix::net::RecvFlags;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
+
+use self::revocable::Direction;
+pub use self::revocable::Revocable;
+pub(crate) use self::revocable::Revocation;
 
 /// The largest `TCP_USER_TIMEOUT` that the kernel accepts.
 const MAX_USER_TIMEOUT: Duration = Duration::from_millis(i32::MAX as u64);
@@ -255,66 +259,6 @@ impl AsyncWrite for NetStream {
                 ended => ended,
             },
             NetStream::Revocable(inner) => Pin::new(&mut inner.socket).poll_shutdown(cx),
-        }
-    }
-}
-
-// A socket that another thread can close. It lies below TLS, so no reader or writer can bypass it.
-
-/// The socket of a connection whose other side may lose its right to it. Every read and write then fails.
-pub struct Revocable {
-    socket: NetStream,
-    revocation: Arc<Revocation>,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Revocation {
-    is_revoked: AtomicBool,
-    /// The tasks that wait for the socket, by [`Direction`].
-    waiting: [AtomicWaker; 2],
-}
-
-#[derive(Clone, Copy)]
-enum Direction {
-    Read,
-    Write,
-}
-
-impl Revocable {
-    /// The handle lives as long as the socket.
-    pub(crate) fn wrap(socket: NetStream) -> (NetStream, Weak<Revocation>) {
-        let revocation = Arc::default();
-        let handle = Arc::downgrade(&revocation);
-        (NetStream::Revocable(Box::new(Revocable { socket, revocation })), handle)
-    }
-
-    fn poll<T>(
-        &mut self,
-        direction: Direction,
-        cx: &mut Context<'_>,
-        operation: impl FnOnce(Pin<&mut NetStream>, &mut Context<'_>) -> Poll<io::Result<T>>,
-    ) -> Poll<io::Result<T>> {
-        self.revocation.check()?;
-        let polled = operation(Pin::new(&mut self.socket), cx);
-        if polled.is_pending() {
-            self.revocation.waiting[direction as usize].register(cx.waker());
-            // A revocation before the registration has woken nobody.
-            self.revocation.check()?;
-        }
-        polled
-    }
-}
-
-impl Revocation {
-    pub(crate) fn revoke(&self) {
-        self.is_revoked.store(true, Ordering::Release);
-        self.waiting.iter().for_each(AtomicWaker::wake);
-    }
-
-    fn check(&self) -> io::Result<()> {
-        match self.is_revoked.load(Ordering::Acquire) {
-            true => Err(io::Error::new(io::ErrorKind::ConnectionAborted, "certificate is no longer trusted")),
-            false => Ok(()),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! decoder allocates only for bytes that have arrived, never for a declared length or count.
 
 mod blocks;
+mod fields;
 pub(crate) mod message;
 mod snapshot_header;
 mod stream;

@@ -10,7 +10,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use replication::{Entry, Message, MessageKind, Position};
 
-use super::message::FieldBuffer;
+use super::fields::FieldBuffer;
 use super::{DecodeError, MAX_ENTRIES, Output, check_size, message};
 
 const LINK_HEARTBEAT: u8 = 0;

@@ -24,8 +24,8 @@ use crate::error::Error;
 use crate::headers::hex;
 use crate::lock;
 use crate::metrics::Metrics;
-use crate::options::{AdaptiveTimeout, MAX_SILENT_TIMEOUTS, Transfer};
 use crate::stream_writer::StreamWriter;
+use crate::timeouts::{AdaptiveTimeout, MAX_SILENT_TIMEOUTS, Transfer};
 
 /// The metric label for non-members. IDs invented by callers must not create series.
 pub(crate) const UNKNOWN_LABEL: &str = "0";

@@ -1,5 +1,6 @@
 //! Accepts and serves connections on the peer listeners.
 
+mod authorization;
 mod routes;
 
 use std::sync::Arc;

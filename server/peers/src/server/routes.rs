@@ -4,22 +4,22 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::HeaderMap;
 use http::request::Parts;
 use hyper::body::{Body, Incoming};
 use net::front::http::{HttpRequest, HttpResponse, OwnNames};
 use net::front::tls::PeerCertificate;
 
+use super::authorization::{Access, check_caller};
 use super::{HEADER_TIMEOUT, Server};
 use crate::codec::{StreamKind, check_size, message};
 use crate::error::Error;
-use crate::options::{self, AdaptiveTimeout, MAX_SILENT_TIMEOUTS};
-use crate::peer::{Peer, PeerKind};
+use crate::peer::Peer;
 use crate::rejection::Rejection;
-use crate::shared::{TransportState, check_cluster, check_message, check_witness};
+use crate::shared::check_message;
 use crate::stream_writer::Compression;
-use crate::tasks::{self, probe};
-use crate::{body, headers, lock, snapshot};
+use crate::tasks::probe;
+use crate::timeouts::{AdaptiveTimeout, MAX_SILENT_TIMEOUTS, timeout_for_bytes};
+use crate::{body, headers, options, snapshot};
 
 const STREAMS: &str = "/raft/stream/";
 
@@ -138,7 +138,7 @@ impl Server {
         let _reservation = self.message_budget.try_acquire_many(kibibytes).map_err(|_| Rejection::Busy)?;
         let read = body::read_to_end(body, max_bytes, timeout.saturating_mul(MAX_SILENT_TIMEOUTS));
         // No sender waits longer.
-        let limit = options::timeout_for_bytes(AdaptiveTimeout::max(timeout), declared);
+        let limit = timeout_for_bytes(AdaptiveTimeout::max(timeout), declared);
         let bytes = tokio::time::timeout(limit, read).await.map_err(Error::from)??;
         peer.received_bytes.inc_by(bytes.len() as u64);
         peer.set_accepts_stored_form(self.shared.is_own_stored_form(&head.headers));
@@ -177,51 +177,4 @@ pub(super) fn without_body(head: &Parts, secure: bool) -> HttpRequest {
 fn compression(head: &Parts, header: &str) -> Compression {
     let mut named = headers::text(&head.headers, header).unwrap_or_default().split(',');
     if named.any(|name| name.trim() == headers::ZSTD) { Compression::Zstd } else { Compression::None }
-}
-
-// Identifies and authorizes the caller of a request under `/raft`.
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Access {
-    /// A stream, and with it the cluster's data.
-    Stream,
-    /// To post a message or a snapshot.
-    Post,
-}
-
-/// Identifies and authorizes the calling peer from the request headers.
-fn check_caller(
-    shared: &Arc<TransportState>,
-    head: &HeaderMap,
-    certificate: Option<&PeerCertificate>,
-    access: Access,
-) -> Result<Arc<Peer>, Rejection> {
-    let options = &shared.options;
-    check_cluster(head, options)?;
-    let from = headers::id(head, headers::FROM).filter(|from| ![0, options.member_id].contains(from));
-    let from = from.ok_or(Rejection::Sender)?;
-    let mut membership = lock(&shared.membership);
-    if membership.is_removed(from) {
-        return Err(if access == Access::Stream { Rejection::Gone } else { Rejection::Removed });
-    }
-    let Some(peer) = membership.member(from) else {
-        let urls = headers::text(head, headers::URLS).filter(|_| access == Access::Post && !options.bind_ids);
-        let start = |id, urls| tasks::start_peer(shared, id, urls, PeerKind::Unknown);
-        let peer =
-            urls.and_then(|urls| membership.admit_unknown(from, urls, start)).ok_or(Rejection::Unknown)?;
-        return check_witness(shared, &peer, head).map(|()| peer);
-    };
-    drop(membership);
-    if options.bind_ids && !certificate_matches(&peer, certificate) {
-        return Err(Rejection::Certificate);
-    }
-    if headers::text(head, headers::PROCESS).is_some_and(|process| peer.is_duplicate(process)) {
-        return Err(Rejection::Duplicate);
-    }
-    check_witness(shared, &peer, head)?;
-    Ok(peer)
-}
-
-fn certificate_matches(peer: &Peer, certificate: Option<&PeerCertificate>) -> bool {
-    certificate.is_some_and(|certificate| peer.urls().iter().any(|url| certificate.is_valid_for(url.host())))
 }

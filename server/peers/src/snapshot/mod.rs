@@ -9,12 +9,17 @@
 //! around secrets. If etcd received such a body, it would read an invalid length and reject it.
 //!
 //! A transfer has no time limit and no minimum rate. The receiver gives up after a long silence, and the sender as
-//! `send::watch` describes.
+//! `stall::watch` describes.
 
+mod compressor;
+mod producer;
 mod receive;
+mod reception;
 mod send;
+mod stall;
 
-pub(crate) use receive::{CurrentReception, receive};
+pub(crate) use receive::receive;
+pub(crate) use reception::CurrentReception;
 pub use send::SnapshotSink;
 pub(crate) use send::send_in_steps;
 

@@ -3,28 +3,26 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek as _, Write as _};
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use base::threads;
-use base::threads::{Kind, Pool};
+use base::threads::{self, Kind, Pool};
 use bytes::{Buf, Bytes};
 use hyper::body::Incoming;
-use net::front::http::HttpResponse;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 
 use super::MAX_BUFFERED_CHUNKS;
+use super::reception::Reception;
+use crate::Raft;
 use crate::body::{self, Chunk};
 use crate::codec::{DecodeError, SnapshotHeader, check_size};
 use crate::error::Error;
 use crate::metrics::CountedTransfer;
-use crate::options::MAX_SILENT_TIMEOUTS;
 use crate::peer::Peer;
 use crate::rejection::Rejection;
 use crate::shared::TransportState;
 use crate::stream_writer::Compression;
-use crate::{Raft, lock};
+use crate::timeouts::MAX_SILENT_TIMEOUTS;
 
 /// As in etcd.
 const MAX_HEADER_BYTES: usize = 64 << 20;
@@ -173,61 +171,6 @@ impl Read for BodyReader {
     }
 }
 
-// Admits one incoming snapshot at a time, and reports its progress to its sender.
-
-/// A member whose requests have been rejected for this many timeouts aborts the transfer in progress.
-const MAX_REJECTED_TIMEOUTS: u32 = 3;
-
-#[derive(Default)]
-pub(crate) struct CurrentReception(Mutex<Weak<Reception>>);
-
-/// The next snapshot is admitted once this is dropped.
-pub(crate) struct Reception {
-    from: u64,
-    /// The member that was rejected last, and since when.
-    waiting: Mutex<Option<(u64, Instant)>>,
-    pub(super) bytes: AtomicU64,
-    pub(super) superseded: Notify,
-}
-
-impl CurrentReception {
-    /// A leader sends one snapshot at a time. So one that keeps asking means that the first sender has given up or
-    /// was deposed, and that slow or silent transfer must not block it. A deposed leader does not keep asking.
-    pub(crate) fn take(
-        &self,
-        from: u64,
-        timeout: Duration,
-        now: Instant,
-    ) -> Result<Arc<Reception>, Rejection> {
-        let mut current = lock(&self.0);
-        if let Some(reception) = current.upgrade() {
-            let mut waiting = lock(&reception.waiting);
-            waiting.take_if(|(member, _)| *member != from);
-            let (_, since) = *waiting.get_or_insert((from, now));
-            if now - since >= timeout.saturating_mul(MAX_REJECTED_TIMEOUTS) {
-                reception.superseded.notify_one();
-            }
-            return Err(Rejection::Busy);
-        }
-        let reception = Arc::new(Reception {
-            from,
-            waiting: Mutex::default(),
-            bytes: 0.into(),
-            superseded: Notify::new(),
-        });
-        *current = Arc::downgrade(&reception);
-        Ok(reception)
-    }
-
-    /// The bytes that have arrived from this member, or status 204 if none of its snapshots is being received or stored.
-    pub(crate) fn progress(&self, from: u64) -> HttpResponse {
-        match lock(&self.0).upgrade().filter(|reception| reception.from == from) {
-            Some(reception) => HttpResponse::text(200, reception.bytes.load(Ordering::Relaxed).to_string()),
-            None => HttpResponse::text(204, ""),
-        }
-    }
-}
-
 /// Collects the body of a snapshot in a file, for a member that cannot start a thread to wait for the sender.
 ///
 /// Returns the file, positioned at its start. Fails if the body is incomplete.
@@ -270,29 +213,4 @@ fn write(mut file: File, batch: Vec<Chunk>) -> io::Result<File> {
 
 async fn on_io_thread(call: impl FnOnce() -> io::Result<File> + Send + 'static) -> io::Result<File> {
     threads::io().call(call).await.ok_or(io::ErrorKind::Interrupted)?
-}
-
-#[cfg(test)]
-mod tests {
-    use std::pin::pin;
-    use std::task::{Context, Waker};
-
-    use super::*;
-
-    #[test]
-    fn only_a_member_that_keeps_asking_supersedes_a_transfer() {
-        let (current, start) = (CurrentReception::default(), Instant::now());
-        let take =
-            |from, seconds| current.take(from, Duration::from_secs(5), start + Duration::from_secs(seconds));
-        let first = take(1, 0).unwrap();
-        for (from, seconds, is_superseded) in
-            [(3, 100, false), (2, 200, false), (2, 214, false), (2, 215, true)]
-        {
-            assert!(matches!(take(from, seconds), Err(Rejection::Busy)));
-            let polled = pin!(first.superseded.notified()).poll(&mut Context::from_waker(Waker::noop()));
-            assert_eq!(polled.is_ready(), is_superseded);
-        }
-        drop(first);
-        assert!(take(2, 216).is_ok());
-    }
 }

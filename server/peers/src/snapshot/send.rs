@@ -2,24 +2,21 @@
 
 use std::io::{self, Write};
 use std::ops::Range;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::sync::atomic::Ordering;
 
-use base::threads;
 use http_body_util::Either;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::sleep;
-use zstd::bulk::Compressor;
 
-use super::{MAX_BUFFERED_CHUNKS, PATH, PROGRESS_PATH, SnapshotForm};
+use super::compressor::{CHUNK_BYTES, ChunkCompressor};
+use super::producer::{CHANNEL_CHUNKS, produce};
+use super::stall::{Sent, watch};
+use super::{PATH, SnapshotForm};
 use crate::body::{Chunk, ChunkStream};
 use crate::client::{Request, Response};
 use crate::codec::SnapshotHeader;
 use crate::dial::Url;
 use crate::error::Error;
-use crate::options::MAX_SILENT_TIMEOUTS;
 use crate::peer::Peer;
 use crate::shared::TransportState;
 use crate::stream_writer::Compression;
@@ -183,235 +180,4 @@ async fn feed_body(
     produced.close();
     sent.is_complete.store(true, Ordering::Relaxed);
     std::future::pending().await
-}
-
-// Compresses a snapshot chunk by chunk, spending little time on incompressible data such as encrypted values.
-
-const CHUNK_BYTES: usize = 128 << 10;
-
-/// No entropy coding or thorough match search, which would make one core slower than the network.
-const LEVEL: i32 = -7;
-
-/// Chunks left uncompressed after one that kept more than two thirds of its size.
-const SKIPPED_CHUNKS: u32 = 15;
-
-struct ChunkCompressor {
-    compressor: Compressor<'static>,
-    chunks_to_skip: u32,
-}
-
-impl ChunkCompressor {
-    fn new() -> io::Result<ChunkCompressor> {
-        let mut compressor = Compressor::new(LEVEL)?;
-        compressor.include_checksum(true)?;
-        Ok(ChunkCompressor { compressor, chunks_to_skip: 0 })
-    }
-
-    /// Compresses the next chunk. Each of the `secrets`, which ascend, is a frame of its own and stays as it is. So is
-    /// each part between them, which is compressed. A chunk without secrets is one frame.
-    fn compress(&mut self, chunk: &[u8], secrets: &[Range<usize>]) -> io::Result<Vec<u8>> {
-        assert!(chunk.len() <= CHUNK_BYTES, "the lowest level would compress a longer chunk");
-        if self.chunks_to_skip > 0 {
-            self.chunks_to_skip -= 1;
-            return self.frame(chunk, zstd::zstd_safe::min_c_level());
-        }
-        let (mut frames, mut at, mut secret_bytes) = (Vec::new(), 0, 0);
-        for secret in secrets {
-            frames.extend(self.frame(&chunk[at..secret.start], LEVEL)?);
-            frames.extend(self.frame(&chunk[secret.clone()], zstd::zstd_safe::min_c_level())?);
-            (at, secret_bytes) = (secret.end, secret_bytes + secret.len());
-        }
-        frames.extend(self.frame(&chunk[at..], LEVEL)?);
-        let (before, after) = (chunk.len() - secret_bytes, frames.len().saturating_sub(secret_bytes));
-        // The few bytes beside many secrets say nothing about the next chunks.
-        if before > secret_bytes && after * 3 > before * 2 {
-            self.chunks_to_skip = SKIPPED_CHUNKS;
-        }
-        Ok(frames)
-    }
-
-    /// At the lowest level, zstd's first step is as long as a chunk. It finds no match, and writes a raw block.
-    fn frame(&mut self, bytes: &[u8], level: i32) -> io::Result<Vec<u8>> {
-        if bytes.is_empty() {
-            return Ok(Vec::new());
-        }
-        self.compressor.set_compression_level(level)?;
-        self.compressor.compress(bytes)
-    }
-}
-
-// Writes a snapshot on the shared threads for long jobs, and holds none of them while the connection is full.
-
-/// The capacity of the channel to the connection. A step cannot pause, so it must find room for the largest value. No
-/// step starts while [`MAX_BUFFERED_CHUNKS`] wait.
-const CHANNEL_CHUNKS: usize = 1 << 16;
-
-/// Steps start again when only this many chunks wait, so that each job runs several of them.
-const RESUME_CHUNKS: usize = MAX_BUFFERED_CHUNKS * 3 / 4;
-
-/// Runs `steps` to its end. Each poll of it must run one step, which writes to `chunks` and waits for nothing.
-async fn produce<T: Send + 'static>(
-    steps: impl Future<Output = T> + Send + 'static,
-    chunks: &mpsc::Sender<Chunk>,
-) -> Result<T, Error> {
-    let mut steps = Box::pin(steps);
-    loop {
-        let output = chunks.clone();
-        let job = move || (run_steps(steps.as_mut(), &output), steps);
-        match threads::jobs().call(job).await.ok_or(Error::Stopped)? {
-            (Poll::Ready(result), _) => return Ok(result),
-            (Poll::Pending, rest) => steps = rest,
-        }
-        // This only waits for room. It fails when the transfer has ended.
-        if chunks.reserve_many(CHANNEL_CHUNKS - RESUME_CHUNKS).await.is_err() {
-            // The steps may have the last view of a replaced database, and freeing that takes long.
-            threads::jobs().call(move || drop(steps)).await;
-            return Err(Error::Stopped);
-        }
-    }
-}
-
-/// Returns when enough chunks wait, or another job needs the thread.
-fn run_steps<F: Future>(mut steps: Pin<&mut F>, chunks: &mpsc::Sender<Chunk>) -> Poll<F::Output> {
-    loop {
-        let result = steps.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-        let is_full = CHANNEL_CHUNKS - chunks.capacity() >= MAX_BUFFERED_CHUNKS;
-        if result.is_ready() || is_full || threads::jobs().has_waiting_jobs() {
-            return result;
-        }
-    }
-}
-
-/// How long a living receiver may make no progress, in timeouts, while the sender holds a view.
-const MAX_STALLED_TIMEOUTS: u32 = 60;
-/// The same after the last byte. The receiver may need long to store the snapshot, and no view is held by then.
-const MAX_STORING_TIMEOUTS: u32 = 360;
-
-/// What the connection has accepted.
-#[derive(Default)]
-struct Sent {
-    bytes: AtomicU64,
-    is_complete: AtomicBool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Observation {
-    Progress,
-    Alive,
-    Nothing,
-}
-
-/// Counts observations, one for each timeout.
-#[derive(Default)]
-struct Stall {
-    without_progress: u32,
-    without_life: u32,
-}
-
-impl Stall {
-    fn is_too_long(&mut self, observed: Observation, max_without_progress: u32) -> bool {
-        self.without_progress = if observed == Observation::Progress { 0 } else { self.without_progress + 1 };
-        self.without_life = if observed == Observation::Nothing { self.without_life + 1 } else { 0 };
-        self.without_life >= MAX_SILENT_TIMEOUTS || self.without_progress >= max_without_progress
-    }
-}
-
-/// Decides when the sender of a snapshot gives up.
-///
-/// A socket that accepts nothing does not prove a stall: the kernel and proxies buffer megabytes, and take more only in
-/// large steps. So the sender then asks the receiver. A receiver that does not know that request closes the connection
-/// when it gives up, so it is trusted while anything arrives from it.
-///
-/// Returns only to abort the transfer.
-async fn watch(shared: &TransportState, peer: &Peer, url: &Url, sent: &Sent) -> Error {
-    let (mut stall, mut sent_bytes, mut received_bytes) = (Stall::default(), 0, 0);
-    let timeout = shared.options.write_timeout;
-    while !peer.is_stopped() {
-        let (period, heard_bytes) = (sleep(timeout), peer.received_bytes.get());
-        let is_blocked = !has_changed(&mut sent_bytes, sent.bytes.load(Ordering::Relaxed));
-        let report = if is_blocked && sent_bytes > 0 { Some(query(shared, url).await) } else { None };
-        period.await;
-        let observed = match report {
-            None if !is_blocked => Observation::Progress,
-            Some(Report::Receiving(bytes)) if has_changed(&mut received_bytes, bytes) => {
-                Observation::Progress
-            }
-            Some(Report::Receiving(_)) => Observation::Alive,
-            Some(Report::Unknown) if peer.received_bytes.get() != heard_bytes => Observation::Alive,
-            _ => Observation::Nothing,
-        };
-        let is_complete = sent.is_complete.load(Ordering::Relaxed);
-        if stall.is_too_long(observed, if is_complete { MAX_STORING_TIMEOUTS } else { MAX_STALLED_TIMEOUTS })
-        {
-            return Error::Timeout;
-        }
-    }
-    Error::Stopped
-}
-
-fn has_changed(last: &mut u64, now: u64) -> bool {
-    std::mem::replace(last, now) != now
-}
-
-enum Report {
-    /// With the bytes that have arrived.
-    Receiving(u64),
-    NotReceiving,
-    /// The peer is etcd, or has not responded.
-    Unknown,
-}
-
-async fn query(shared: &TransportState, url: &Url) -> Report {
-    let request = shared.with_identity(Request::get(PROGRESS_PATH));
-    match shared.client.send_unlimited(url, request, shared.options.write_timeout).await {
-        Ok(response) if response.status == 200 => {
-            response.text().parse().map_or(Report::Unknown, Report::Receiving)
-        }
-        Ok(response) if response.status == 204 => Report::NotReceiving,
-        _ => Report::Unknown,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Observation::{Alive, Nothing, Progress};
-    use super::*;
-
-    #[test]
-    fn skips_compression_after_an_incompressible_chunk() {
-        let (noise, text): (Vec<u8>, _) = ((0..=255).collect(), b"a page ".repeat(10_000));
-        let mut compressor = ChunkCompressor::new().unwrap();
-        let mut body = compressor.compress(&noise, &[]).unwrap();
-        let chunks = SKIPPED_CHUNKS + 3;
-        for chunk in 0..chunks {
-            let frame = compressor.compress(&text, &[]).unwrap();
-            assert_eq!(frame.len() < text.len(), chunk >= SKIPPED_CHUNKS, "chunk {chunk}");
-            body.extend(frame);
-        }
-        assert!(zstd::decode_all(&body[..]).unwrap() == [noise, text.repeat(chunks as usize)].concat());
-    }
-
-    #[test]
-    fn a_secret_of_any_length_stays_as_it_is() {
-        for length in [1, 100, 4096, CHUNK_BYTES - 1, CHUNK_BYTES] {
-            let secret = vec![7; length];
-            let frame =
-                ChunkCompressor::new().unwrap().compress(&secret, &[0..length, length..length]).unwrap();
-            assert!(frame[..frame.len() - 4].ends_with(&secret), "{length}");
-        }
-    }
-
-    #[test]
-    fn only_a_dead_or_hung_receiver_is_given_up() {
-        let given_up_after = |pattern: &[(Observation, usize)]| {
-            let (mut stall, period) =
-                (Stall::default(), pattern.iter().flat_map(|(it, times)| vec![*it; *times]));
-            let mut observations = period.cycle().take(10_000);
-            observations.position(|it| stall.is_too_long(it, MAX_STALLED_TIMEOUTS)).map(|index| index + 1)
-        };
-        assert_eq!(given_up_after(&[(Progress, 1), (Nothing, 11)]), None);
-        assert_eq!(given_up_after(&[(Progress, 1), (Alive, 48), (Nothing, 11)]), None);
-        assert_eq!(given_up_after(&[(Nothing, 1)]), Some(12));
-        assert_eq!(given_up_after(&[(Alive, 1), (Nothing, 1)]), Some(60));
-    }
 }

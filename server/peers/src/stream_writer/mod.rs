@@ -10,7 +10,9 @@
 //!
 //! The locks are taken in the order encoder, socket, state. Raft needs only the last, which is never held for long.
 
+mod link_speed;
 mod socket;
+mod unsent;
 
 use std::future::poll_fn;
 use std::mem;
@@ -23,9 +25,10 @@ use net::front::NetStream;
 use prometheus::IntCounter;
 use replication::Message;
 use tokio::time;
-use wal::CompressionPolicy;
 
-use self::socket::{Socket, Unsent};
+use self::link_speed::{LinkSpeed, SentChunk};
+use self::socket::Socket;
+use self::unsent::Unsent;
 use crate::codec::{BlockEncoder, Encoder, Output, StreamKind};
 use crate::error::Error;
 use crate::headers::{
@@ -408,58 +411,6 @@ impl ChunkEncoder {
     }
 }
 
-// Measures whether a link is faster than compression: by the time from the write of entries to their acknowledgment.
-//
-// One chunk at a time is measured. The time includes the follower's disk, but that is the same either way.
-
-/// Compression is kept while it takes less than this share of the time until an acknowledgment.
-const MIN_COMPRESSION_SHARE: f64 = 0.01;
-
-/// A chunk with entries.
-struct SentChunk {
-    last_index: u64,
-    /// Before compression.
-    bytes: usize,
-    /// Set if it is compressed.
-    compression_time: Option<Duration>,
-    sent: Instant,
-}
-
-struct LinkSpeed {
-    policy: CompressionPolicy,
-    measured: Option<SentChunk>,
-    /// The peer sends this member plain entries. Forwarded proposals get no acknowledgment, so they follow its choice.
-    is_peer_skipping: bool,
-}
-
-impl LinkSpeed {
-    fn new() -> LinkSpeed {
-        LinkSpeed {
-            policy: CompressionPolicy::new(MIN_COMPRESSION_SHARE),
-            measured: None,
-            is_peer_skipping: false,
-        }
-    }
-
-    fn is_faster(&self) -> bool {
-        self.is_peer_skipping || self.policy.skips()
-    }
-
-    fn on_sent(&mut self, chunk: SentChunk) {
-        self.measured.get_or_insert(chunk);
-    }
-
-    fn on_acknowledged(&mut self, index: u64, now: Instant) {
-        if let Some(chunk) = self.measured.take_if(|chunk| chunk.last_index <= index) {
-            self.policy.record(
-                chunk.bytes as u64,
-                chunk.compression_time,
-                now.saturating_duration_since(chunk.sent),
-            );
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use base::mutants::DriverFault;
@@ -519,23 +470,5 @@ mod tests {
         base::mutants::plant_fault(Some(DriverFault::LeavesQueuedMessages.into()));
         assert!(!(0..200).all(writes_all_in_order), "the planted fault is not found");
         base::mutants::plant_fault(None);
-    }
-
-    #[test]
-    fn only_a_near_and_fast_link_skips_compression() {
-        for (compressed_millis, plain_millis, expected) in [(1, 1, 168..169), (1, 8, 1..4), (10, 10, 0..1)] {
-            let (mut link, sent) = (LinkSpeed::new(), Instant::now());
-            let is_skipped = |last_index: &u64| {
-                let (skips, last_index) = (link.is_faster(), *last_index);
-                let compression_time = (!skips).then_some(Duration::from_micros(200));
-                link.on_sent(SentChunk { last_index, bytes: 100_000, compression_time, sent });
-                link.on_acknowledged(last_index - 1, sent);
-                let millis = if skips { plain_millis } else { compressed_millis };
-                link.on_acknowledged(last_index, sent + Duration::from_millis(millis));
-                skips
-            };
-            let skipped = (1..=200).filter(is_skipped).count();
-            assert!(expected.contains(&skipped), "{skipped} at {plain_millis} ms");
-        }
     }
 }

@@ -14,9 +14,9 @@ use crate::client::Request;
 use crate::codec::{StreamKind, message};
 use crate::dial::Url;
 use crate::error::Error;
-use crate::options::AdaptiveTimeout;
 use crate::peer::{Peer, PeerKind, Post};
 use crate::shared::TransportState;
+use crate::timeouts::{AdaptiveTimeout, timeout_for_bytes};
 use crate::{lock, options};
 
 pub(crate) fn start_peer(shared: &Arc<TransportState>, id: u64, urls: Vec<Url>, kind: PeerKind) -> Arc<Peer> {
@@ -79,7 +79,7 @@ impl Pipeline {
         let bytes = body.len();
         let mut timeout = self.shared.options.write_timeout;
         if bytes > MAX_SMALL_BYTES {
-            timeout = options::timeout_for_bytes(self.large_timeout.get(timeout), bytes);
+            timeout = timeout_for_bytes(self.large_timeout.get(timeout), bytes);
         }
         let (shared, peer) = (Arc::clone(&self.shared), Arc::clone(&self.peer));
         self.posts.spawn(async move {

@@ -15,12 +15,12 @@ use crate::client::{Request, Response};
 use crate::codec::{BlockDecoder, DecodeError, Decoder, StreamKind};
 use crate::dial::Url;
 use crate::error::Error;
-use crate::options::{AdaptiveTimeout, Transfer};
 use crate::peer::Peer;
 use crate::peer::log::{self, StreamEnd};
 use crate::rejection::Rejection;
 use crate::shared::{self, TransportState};
 use crate::stream_reader::StreamReader;
+use crate::timeouts::{AdaptiveTimeout, Transfer};
 use crate::{Raft, headers, lock};
 
 /// As in etcd.

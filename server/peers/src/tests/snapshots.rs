@@ -281,7 +281,7 @@ mod timed {
         one.add_peer(2, &url);
         let receiver = std::thread::spawn(move || {
             let mut transfer = caller(&two, "POST /raft/snapshot");
-            for bytes in 1..=crate::options::MAX_SILENT_TIMEOUTS + 2 {
+            for bytes in 1..=crate::timeouts::MAX_SILENT_TIMEOUTS + 2 {
                 let report = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{bytes}");
                 // On a loaded machine, the query may have timed out.
                 let _ = caller(&two, "GET /raft/snapshot/progress").write_all(report.as_bytes());

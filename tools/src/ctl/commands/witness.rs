@@ -124,7 +124,7 @@ fn status_without_login(session: &Session, failure: CallError) -> Result<pb::Wit
     let mut members = Vec::new();
     for endpoint in session.client.endpoints() {
         let client = session.client.to_endpoint(endpoint);
-        let get = doctor::probe::http_get(&client, "/metrics");
+        let get = doctor::http_get::http_get(&client, "/metrics");
         if let Some(Ok(page)) = session.run(before(session.deadline(), get))
             && let Some(view) = Scrape::parse(&page.text).witness_view()
         {

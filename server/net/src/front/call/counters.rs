@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::threads::lock;
 use server_base::grpc::{Code, Status};
 
 use super::budget::MemoryBudget;
+use super::durations::{Durations, new_durations, render_durations};
 use super::inbox::LoopId;
 use super::metadata::Metadata;
 use super::method::Method;
 
-const METHODS: usize = Method::ALL.len();
+pub(super) const METHODS: usize = Method::ALL.len();
 const CODES: usize = Code::ALL.len();
 /// Limits the label's cardinality, because clients choose its value.
 const MAX_CLIENT_VERSIONS: usize = 64;
@@ -194,7 +195,7 @@ struct MethodCells {
 }
 
 /// There is only one writer, so no atomic read-modify-write is needed.
-fn add(cell: &AtomicU64, count: u64) {
+pub(super) fn add(cell: &AtomicU64, count: u64) {
     cell.store(cell.load(Ordering::Relaxed).wrapping_add(count), Ordering::Relaxed);
 }
 
@@ -222,14 +223,14 @@ impl GrpcShard {
 }
 
 /// etcd pre-initializes the metrics of the services on its main gRPC server, which excludes lock and election.
-fn exported_methods() -> impl Iterator<Item = Method> {
+pub(super) fn exported_methods() -> impl Iterator<Item = Method> {
     Method::ALL
         .iter()
         .copied()
         .filter(|method| !matches!(method.service(), "v3lockpb.Lock" | "v3electionpb.Election"))
 }
 
-fn labels(method: Method) -> String {
+pub(super) fn labels(method: Method) -> String {
     let (name, service, kind) = (method.name(), method.service(), method.kind().label());
     format!("grpc_method=\"{name}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
 }
@@ -301,61 +302,6 @@ impl ClientCounter {
     }
 }
 
-// `grpc_server_handling_seconds`: call durations by method. Enabled by `--metrics extensive`.
-
-const NAME: &str = "grpc_server_handling_seconds";
-
-/// Bucket upper bounds in milliseconds: the defaults of the Prometheus client libraries.
-const BOUNDS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
-
-type Durations = [Cells; METHODS];
-
-fn new_durations() -> Box<Durations> {
-    Box::new(std::array::from_fn(|_| Cells::default()))
-}
-
-#[derive(Default)]
-struct Cells {
-    /// The last bucket is `+Inf`.
-    buckets: [AtomicU64; BOUNDS.len() + 1],
-    nanos: AtomicU64,
-}
-
-impl Cells {
-    fn add(&self, elapsed: Duration) {
-        add(&self.buckets[BOUNDS.partition_point(|bound| Duration::from_millis(*bound) < elapsed)], 1);
-        add(&self.nanos, u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
-    }
-}
-
-/// Writes the metric family, unless durations are disabled.
-fn render_durations(loops: &[&Durations], out: &mut String) {
-    if loops.is_empty() {
-        return;
-    }
-    let _ = writeln!(
-        out,
-        "# HELP {NAME} Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.\n\
-         # TYPE {NAME} histogram"
-    );
-    for method in exported_methods() {
-        let cells = || loops.iter().map(|durations| &durations[method as usize]);
-        let labels = labels(method);
-        let mut cumulative = 0;
-        for bucket in 0..=BOUNDS.len() {
-            cumulative += cells().map(|cells| cells.buckets[bucket].load(Ordering::Relaxed)).sum::<u64>();
-            let bound = match BOUNDS.get(bucket) {
-                Some(millis) => Duration::from_millis(*millis).as_secs_f64().to_string(),
-                None => "+Inf".to_owned(),
-            };
-            let _ = writeln!(out, "{NAME}_bucket{{{labels},le=\"{bound}\"}} {cumulative}");
-        }
-        let nanos = cells().map(|cells| cells.nanos.load(Ordering::Relaxed)).sum();
-        let sum = Duration::from_nanos(nanos).as_secs_f64();
-        let _ = writeln!(out, "{NAME}_sum{{{labels}}} {sum}\n{NAME}_count{{{labels}}} {cumulative}");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -378,24 +324,5 @@ mod tests {
         ] {
             assert!(text.lines().any(|found| found == line), "missing: {line}\n{text}");
         }
-    }
-
-    #[test]
-    fn buckets_are_cumulative_over_all_loops() {
-        let loops = [new_durations(), new_durations()];
-        loops[0][Method::Put as usize].add(Duration::from_millis(5));
-        loops[0][Method::Put as usize].add(Duration::from_micros(5001));
-        loops[1][Method::Put as usize].add(Duration::from_secs(11));
-        let mut text = String::new();
-        render_durations(&[&loops[0], &loops[1]], &mut text);
-        let labels = "grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"";
-        for (bound, count) in [("0.005", 1), ("0.01", 2), ("2.5", 2), ("10", 2), ("+Inf", 3)] {
-            let line = format!("{NAME}_bucket{{{labels},le=\"{bound}\"}} {count}");
-            assert!(text.lines().any(|found| found == line), "missing: {line}\n{text}");
-        }
-        assert!(text.contains(&format!("{NAME}_sum{{{labels}}} 11.010001\n{NAME}_count{{{labels}}} 3\n")));
-        let mut text = String::new();
-        render_durations(&[], &mut text);
-        assert_eq!(text, "");
     }
 }

@@ -21,7 +21,6 @@ use super::PREFIX_BYTES;
 use super::connection_bytes::{REPORT_STEP, UnsentBytes};
 use super::counters::ClientCounter;
 use super::errors::STOPPED;
-use super::event_loop::Wait;
 use super::frame::Frame;
 use super::gateway_codec::{GatewayCodec, GatewayRpc, LargeResponse, NEEDS_WHOLE_MESSAGES, PIECE_BYTES};
 use super::http_message::{HttpContext, HttpRequest, HttpResponse};
@@ -31,6 +30,7 @@ use super::lifecycle::{
 use super::metadata::Metadata;
 use super::method::{Kind, Method};
 use super::service::{CallId, CallTimer, Outcome, StreamState};
+use super::slow_clients::Wait;
 use super::turn::TimeSlice;
 
 pub(crate) enum ResponsePart {

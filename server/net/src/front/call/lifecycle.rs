@@ -53,7 +53,7 @@ pub(crate) struct ActiveCall {
     span: Option<Span>,
     observer: Option<Rc<dyn ConnectionObserver>>,
     on_response: Cell<Option<OnResponse>>,
-    record: Cell<super::observer::Record>,
+    record: Cell<super::call_log::Record>,
 }
 
 impl ActiveCall {

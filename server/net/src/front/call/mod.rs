@@ -16,9 +16,11 @@
 mod batch;
 mod browser;
 mod budget;
+mod call_log;
 mod cancellation;
 mod connection_bytes;
 mod counters;
+mod durations;
 mod event_loop;
 mod frame;
 mod gateway;
@@ -29,22 +31,26 @@ mod inbox;
 mod lifecycle;
 pub(crate) mod metadata;
 mod method;
+mod nested_stream;
 mod observer;
 mod options;
 mod pacer;
 mod service;
 mod single_client;
+mod slow_clients;
 mod standby;
+pub(crate) mod timeout_header;
 mod turn;
 
 pub use browser::{ForeignPage, OwnNames};
 pub use budget::{Claim, MemoryBudget, OVERDRAFT_FACTOR, Reservation};
+pub use call_log::{CallLog, CallRecord, NewCall};
 pub use cancellation::{Cancellation, Cancellations};
 pub(crate) use connection_bytes::{REPORT_STEP, RequestBytes, UnsentBytes};
 pub(crate) use counters::ClientCounter;
 pub use counters::Counters;
 pub(crate) use errors::STOPPED;
-pub(crate) use event_loop::{Buffers, ConnectionGuard, EventLoop, Mailbox, Wait};
+pub(crate) use event_loop::{Buffers, ConnectionGuard, EventLoop, Mailbox};
 pub(crate) use frame::Pieces;
 pub use frame::{Frame, FrameBuilder, PieceSource};
 pub(crate) use gateway::{GatewayCall, GatewayTransport, ResponsePart};
@@ -60,17 +66,15 @@ pub(crate) use lifecycle::{
 };
 pub use metadata::Metadata;
 pub use method::{Kind, Method};
-pub use observer::{
-    CallLog, CallRecord, ConnectionObserver, MovedObserver, NewCall, NewConnection, OnResponse,
-};
+pub use nested_stream::NestedStream;
+pub use observer::{ConnectionObserver, MovedObserver, NewConnection, OnResponse};
 pub use options::Options;
 pub use pacer::Pacer;
 pub(crate) use server_base::grpc::errors;
 pub(crate) use server_base::grpc::framing::PREFIX_BYTES;
 pub use server_base::grpc::{Code, LARGE_RESPONSE_BYTES, Status};
 pub(crate) use service::StreamState;
-pub use service::{
-    Call, CallId, CallTimer, NestedStream, Outcome, Services, Stream, StreamOut, StreamWaker, Timeout,
-};
+pub use service::{Call, CallId, CallTimer, Outcome, Services, Stream, StreamOut, StreamWaker, Timeout};
+pub(crate) use slow_clients::Wait;
 pub(crate) use standby::{DetachedConnection, Standby, WriteSlot, is_thread_replaced, until_replaced};
 pub(crate) use turn::TimeSlice;

@@ -20,7 +20,7 @@ use super::call_table::CallTable;
 use super::heads::Heads;
 use super::socket::Socket;
 use super::timeouts::{SHUTDOWN_GRACE, Timeouts};
-use crate::front::call::metadata::parse_grpc_timeout;
+use crate::front::call::timeout_header::parse_grpc_timeout;
 use crate::front::call::{
     Buffers, ConnectionGuard, EventLoop, Mailbox, Options, RequestBytes, Status, TimeSlice, UnsentBytes,
 };

@@ -8,6 +8,7 @@ mod calls;
 mod connection;
 mod deframe;
 mod detach;
+mod exchange;
 mod heads;
 mod plain_http;
 mod request;

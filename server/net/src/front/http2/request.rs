@@ -5,7 +5,7 @@ use std::time::Duration;
 use base::text::quote;
 
 use super::deframe::Encoding;
-use crate::front::call::{Code, DEADLINE_EXPIRED, Method, Services, Status, metadata};
+use crate::front::call::{Code, DEADLINE_EXPIRED, Method, Services, Status, metadata, timeout_header};
 
 /// The headers that matter of a valid call.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ pub(crate) fn parse<'a>(
                 Some(subtype) => grpc = Some(subtype),
                 None => other_type = value,
             },
-            b"grpc-timeout" => match metadata::parse_grpc_timeout(value) {
+            b"grpc-timeout" => match timeout_header::parse_grpc_timeout(value) {
                 Ok(limit) => timeout = Some(limit),
                 Err(why) => malformed = Some(format!("malformed grpc-timeout: {why}")),
             },

@@ -18,10 +18,13 @@
 //! reload invalidates all sessions, because the ticket key belongs to the `ServerConfig`.
 
 mod certificate_file;
+mod client_hello;
 mod connector;
 mod handshake;
 mod invalid_server_name;
 mod key_exchange;
+mod peer_address;
+mod rejections;
 mod reload;
 mod suites;
 mod trust;
@@ -35,8 +38,9 @@ pub use certificate_file::CertificateExpiry;
 use certificate_file::Purpose;
 pub use connector::{ConnectError, Connector};
 pub(crate) use handshake::Established;
-pub use handshake::FailedHandshakes;
-use handshake::Rejections;
+pub use peer_address::ReverseLookup;
+pub use rejections::FailedHandshakes;
+use rejections::Rejections;
 pub use reload::ClientCertificateMonitor;
 use reload::Reloadable;
 use rustls::crypto::CryptoProvider;
@@ -46,8 +50,8 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{NamedGroup, ServerConfig};
 pub use suites::{Suite, Version};
 use trust::{Rules, Trust};
+pub use verifier::PeerCertificate;
 use verifier::Verifier;
-pub use verifier::{PeerCertificate, ReverseLookup};
 
 use crate::front::net::Protocols;
 use crate::tls::Side;

@@ -3,6 +3,7 @@
 //! `probe` asks one endpoint, `survey` asks all and merges their responses, `observe` checks the
 //! members' client ports, [`diagnosis`] has the rules, and `print` writes the result.
 
+pub(super) mod http_get;
 mod observe;
 mod print;
 pub(super) mod probe;

@@ -6,7 +6,6 @@
 //! 3. Only `/metrics`, if the caller is not authenticated. A login needs a quorum.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::cluster_client::ClusterClient;
@@ -15,7 +14,6 @@ use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{Member, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
 use features::diagnosis::{self, Endpoint, EtcdSettings, Scrape};
 use futures_util::future::join;
-use net::discovery::{Address, Stream, Target};
 use server_base::admin_api::gravenpb::doctor_client::DoctorClient;
 use server_base::admin_api::gravenpb::recorder_client::RecorderClient;
 use server_base::admin_api::gravenpb::replica_client::ReplicaClient;
@@ -24,10 +22,10 @@ use server_base::admin_api::gravenpb::{
     RecordedMember, ReplicaStatusRequest,
 };
 use tokio::io::AsyncReadExt;
-use tokio_rustls::TlsConnector;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
+use super::http_get::{Page, closes_at_once, http_get};
 use crate::cli::Exit;
 use crate::ctl::client::{CallError, Client, Service};
 
@@ -333,50 +331,4 @@ fn alarm(error: &str) -> Option<AlarmFacts> {
     let member_id =
         member.trim().strip_prefix("memberID:").and_then(|id| id.trim().parse().ok()).unwrap_or(0);
     Some(AlarmFacts { member_id, name: name.trim().to_owned() })
-}
-
-// `GET` on a client endpoint, over HTTP/1.1 and with the command's TLS settings.
-
-/// etcd's metrics take less than 1 MiB.
-const MAX_BODY_BYTES: usize = 16 << 20;
-
-pub(crate) struct Page {
-    pub(crate) text: String,
-    /// The server's time in milliseconds, rounded down to a second.
-    pub(super) date_ms: Option<i64>,
-}
-
-type Error = Box<dyn std::error::Error + Send + Sync>;
-
-/// Fails unless the status is 200. Redirects are not followed.
-pub(crate) async fn http_get(client: &Client, path: &str) -> Result<Page, Error> {
-    let address = Address::parse(&client.endpoints()[0])?;
-    let stream = connect(client, &address).await?;
-    let host = match &address.place {
-        Target::Host(authority) => authority,
-        Target::Socket(_) => "localhost",
-    };
-    let (head, body) = net::dial::http_get(stream, host, path, MAX_BODY_BYTES).await?.into_parts();
-    if head.status != 200 {
-        return Err(format!("HTTP status {}", head.status).into());
-    }
-    let date = head.headers.get("date").and_then(|date| date.to_str().ok());
-    let date = date.and_then(|date| chrono::DateTime::parse_from_rfc2822(date).ok());
-    let text = String::from_utf8_lossy(&body).into_owned();
-    Ok(Page { text, date_ms: date.map(|date| date.timestamp_millis()) })
-}
-
-/// Whether the endpoint closes a connection on which nothing was sent, which wrong TLS flags cannot cause.
-async fn closes_at_once(endpoint: &str) -> bool {
-    let Ok(address) = Address::parse(endpoint) else { return false };
-    let read = async { address.place.connect().await.ok()?.read_u8().await.err() };
-    matches!(tokio::time::timeout(Duration::from_secs(1), read).await, Ok(Some(_)))
-}
-
-async fn connect(client: &Client, address: &Address) -> Result<Box<dyn Stream>, Error> {
-    let (dialer, stream) = (&client.dialer, address.place.connect().await?);
-    let Some(config) = dialer.tls(address, address)? else { return Ok(stream) };
-    let mut config = Arc::unwrap_or_clone(config);
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(dialer.server_name(address), stream).await?))
 }
