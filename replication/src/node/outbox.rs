@@ -3,7 +3,6 @@
 //! Raft creates an append for every proposal and every commit index change, and a response for every append. Its own
 //! `batch_append` has no size limit, and in raft-rs 0.7 adds entries to a message for a different index.
 
-use crate::node::ready::Output;
 use crate::transport::{Message, MessageKind};
 
 /// Maximum bytes of entries in one append message, as in etcd.

@@ -1,7 +1,5 @@
 //! Turns local proposals and membership changes into entries, if there is a leader and space in the log.
 
-use std::time::Duration;
-
 use base::mutants::fault;
 use entries::{ENTRY_OVERHEAD, RejectReason, ReplicatedState, SpaceEffect};
 

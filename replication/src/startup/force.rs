@@ -12,9 +12,7 @@ use std::collections::BTreeSet;
 
 use base::mutants::fault;
 use bytes::Bytes;
-use entries::{
-    Entry, EntryKind, Error, HardState, Membership, MembershipChange, MembershipKind, decode_change_in,
-};
+use entries::{Entry, EntryKind, Error, HardState, MembershipChange, MembershipKind, decode_change_in};
 
 use crate::node::InitialState;
 use crate::node::ready::Persist;

@@ -9,7 +9,7 @@
 //! so no peer counts on a batch that is lost.
 
 mod erasure;
-mod read_job;
+pub(crate) mod read_job;
 
 pub(crate) mod batches;
 pub(crate) mod job;

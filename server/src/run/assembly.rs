@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use api::membershippb::Attributes;
 use base::threads;
 use features::usage;
@@ -27,7 +27,7 @@ use super::periodic_thread::PeriodicThread;
 use super::repair::PeersFileWriter;
 use super::replica_file::ReplicaFile;
 use super::storage::{Opened, add_paths, prepare_replay};
-use super::warm_up::{WarmUpThread, warm_up};
+use super::warm_up::WarmUpThread;
 use super::witness_host::ServerWitnessHost;
 use super::{force, quota, readiness};
 use crate::Member;

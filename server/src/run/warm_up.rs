@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use base::threads;
 use engine::{Reader, WarmUp};
-use replication::Apply as _;
 use tracing::info;
 
 use crate::tasks::StopOnDrop;
@@ -30,7 +29,7 @@ impl WarmUpThread {
 }
 
 /// `None` if it was stopped.
-pub(super) fn warm_up(reader: &Reader, stopped: &Receiver<()>) -> Option<()> {
+fn warm_up(reader: &Reader, stopped: &Receiver<()>) -> Option<()> {
     let load = |mut pages: WarmUp, pause: u32| {
         let bytes = pages.bytes();
         loop {

@@ -3,9 +3,8 @@
 use api::varint::MAX_BYTES as MAX_VARINT_BYTES;
 use bytes::Bytes;
 use prost::encoding::encoded_len_varint;
-use replication::Message;
 
-use super::{DecodeError, Output};
+use super::DecodeError;
 
 pub(super) enum Value<'a> {
     Number(u64),

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use http::HeaderMap;
-use hyper::body::Body;
 use net::front::tls::PeerCertificate;
 
-use super::routes::Stream;
 use crate::peer::{Peer, PeerKind};
 use crate::rejection::Rejection;
 use crate::shared::{TransportState, check_cluster, check_witness};
-use crate::{headers, lock, options, tasks};
+use crate::{headers, lock, tasks};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {

@@ -19,7 +19,7 @@ use crate::shared::check_message;
 use crate::stream_writer::Compression;
 use crate::tasks::probe;
 use crate::timeouts::{AdaptiveTimeout, MAX_SILENT_TIMEOUTS, timeout_for_bytes};
-use crate::{body, headers, options, snapshot};
+use crate::{body, headers, snapshot};
 
 const STREAMS: &str = "/raft/stream/";
 

@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replication::Message;
-
 use crate::dial::Url;
 use crate::peer::{Peer, log};
 

@@ -3,7 +3,6 @@
 
 use http::HeaderMap;
 use net::front::tls::ConnectError;
-use replication::Message;
 use tracing::warn;
 
 use super::TransportState;

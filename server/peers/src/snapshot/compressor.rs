@@ -1,6 +1,6 @@
 //! Compresses a snapshot chunk by chunk, spending little time on incompressible data such as encrypted values.
 
-use std::io::{self, Write};
+use std::io;
 use std::ops::Range;
 
 use zstd::bulk::Compressor;
@@ -60,7 +60,6 @@ impl ChunkCompressor {
 
 #[cfg(test)]
 mod tests {
-    use super::Observation::{Alive, Nothing, Progress};
     use super::*;
 
     #[test]

@@ -1,6 +1,5 @@
 //! Writes a snapshot on the shared threads for long jobs, and holds none of them while the connection is full.
 
-use std::io::Write;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 

@@ -1,11 +1,9 @@
 //! Admits one incoming snapshot at a time, and reports its progress to its sender.
 
-use std::io::{Read, Seek as _, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use bytes::Buf;
 use net::front::http::HttpResponse;
 use tokio::sync::Notify;
 

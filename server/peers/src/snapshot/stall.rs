@@ -1,6 +1,5 @@
 //! Gives up the transfer of a snapshot if its receiver is dead or makes no progress.
 
-use std::io::Write;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::time::sleep;

@@ -4,10 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use replication::Message;
 use wal::CompressionPolicy;
-
-use crate::codec::Output;
 
 /// Compression is kept while it takes less than this share of the time until an acknowledgment.
 const MIN_COMPRESSION_SHARE: f64 = 0.01;
@@ -59,10 +56,6 @@ impl LinkSpeed {
 
 #[cfg(test)]
 mod tests {
-    use base::mutants::DriverFault;
-    use rand::{RngExt, SeedableRng};
-    use rand_chacha::ChaCha8Rng;
-    use replication::MessageKind;
 
     use super::*;
 

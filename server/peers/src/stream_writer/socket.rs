@@ -4,7 +4,7 @@
 //! scheduled or waits for the socket, and other threads only append.
 
 use std::future::poll_fn;
-use std::io::{self, IoSlice, Write};
+use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Instant;
@@ -15,7 +15,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::coop::unconstrained;
 
 use super::unsent::{MIN_SHARED_BYTES, Unsent};
-use crate::codec::Output;
 use crate::error::Error;
 
 /// Bytes per write. The thread's other work waits while it copies or encrypts them.

@@ -5,7 +5,6 @@ use std::io::{IoSlice, Write};
 use std::{iter, mem};
 
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::codec::Output;
 

@@ -14,10 +14,10 @@ use crate::client::Request;
 use crate::codec::{StreamKind, message};
 use crate::dial::Url;
 use crate::error::Error;
+use crate::lock;
 use crate::peer::{Peer, PeerKind, Post};
 use crate::shared::TransportState;
 use crate::timeouts::{AdaptiveTimeout, timeout_for_bytes};
-use crate::{lock, options};
 
 pub(crate) fn start_peer(shared: &Arc<TransportState>, id: u64, urls: Vec<Url>, kind: PeerKind) -> Arc<Peer> {
     let peer = Peer::new(id, urls, kind, &shared.label, &shared.metrics);

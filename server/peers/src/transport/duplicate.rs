@@ -7,10 +7,7 @@
 //! A rejection alone does not stop a process: after a crash of its machine, its predecessor's stream may seem open
 //! until the read timeout. It stops once it has found the other process at its own URL.
 
-use std::hash::BuildHasher as _;
 use std::time::Duration;
-
-use replication::Message;
 
 use super::Peers;
 use crate::client::Request;

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use features::diagnosis::{SNAPSHOT_TRANSFER, display_name};
 use net::front::tls::Endpoint;
-use prost::Message;
 use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::{Finding, MemberDetails, MemberReport, RejectedConnections};
 

@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use features::console::{Site, security_headers};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -19,7 +19,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use net::front::http::{HttpRequest, HttpResponse};
-use prost::Message;
+use subtle::ConstantTimeEq;
 use tokio::net::TcpListener;
 use tokio::task::LocalSet;
 

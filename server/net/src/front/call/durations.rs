@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::counters::{METHODS, add, exported_methods, labels};
-use super::method::Method;
 
 const NAME: &str = "grpc_server_handling_seconds";
 
@@ -26,7 +25,7 @@ struct Cells {
 }
 
 impl Cells {
-    fn add(&self, elapsed: Duration) {
+    pub(super) fn add(&self, elapsed: Duration) {
         add(&self.buckets[BOUNDS.partition_point(|bound| Duration::from_millis(*bound) < elapsed)], 1);
         add(&self.nanos, u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
     }
@@ -63,6 +62,7 @@ pub(super) fn render_durations(loops: &[&Durations], out: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::front::call::Method;
 
     #[test]
     fn buckets_are_cumulative_over_all_loops() {

@@ -24,7 +24,7 @@ use super::connection_bytes::UnsentBytes;
 use super::errors::TOO_MANY_UNSENT_BYTES;
 use super::event_loop::{EventLoop, Mailbox};
 use super::frame::Frame;
-use super::inbox::{LoopId, WakeTarget};
+use super::inbox::WakeTarget;
 use super::metadata::Metadata;
 use super::method::Method;
 use super::observer::{ConnectionObserver, NewConnection, OnResponse};
@@ -80,6 +80,14 @@ impl ActiveCall {
             on_response: Cell::new(None),
             record: Cell::new(event_loop.record(origin, method, metadata)),
         }
+    }
+
+    /// Whether the observer waits for the size of the response.
+    fn is_sampled(&self) -> bool {
+        let on_response = self.on_response.take();
+        let is_sampled = on_response.is_some();
+        self.on_response.set(on_response);
+        is_sampled
     }
 
     /// Returns a function that builds the call again on any thread, and the part that must stay on this one.

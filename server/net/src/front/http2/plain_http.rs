@@ -17,7 +17,8 @@ use super::exchange::{Exchange, Http2Gateway, Pipe, ResponseEnd};
 use super::request::is_grpc;
 use super::response::plain_head;
 use crate::front::call::{
-    EventLoop, GatewayCall, HttpContext, HttpRequest, HttpResponse, Method, UnsentBytes, Wait,
+    EventLoop, GatewayCall, GatewayTransport as _, HttpContext, HttpRequest, HttpResponse, Method,
+    UnsentBytes, Wait,
 };
 use crate::front::net::Origin;
 use crate::http2::frame::code;

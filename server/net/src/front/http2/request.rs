@@ -5,7 +5,7 @@ use std::time::Duration;
 use base::text::quote;
 
 use super::deframe::Encoding;
-use crate::front::call::{Code, DEADLINE_EXPIRED, Method, Services, Status, metadata, timeout_header};
+use crate::front::call::{Code, DEADLINE_EXPIRED, Method, Services, Status, timeout_header};
 
 /// The headers that matter of a valid call.
 #[derive(Debug)]

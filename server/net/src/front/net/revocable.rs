@@ -1,14 +1,12 @@
 //! A socket that another thread can close. It lies below TLS, so no reader or writer can bypass it.
 
 use std::io;
-use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use futures_util::task::AtomicWaker;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::NetStream;
 

@@ -1,11 +1,10 @@
 //! The server side of a TLS handshake.
 
-use std::io::{self, Read};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_rustls::server::StartHandshake;
 

@@ -1,14 +1,13 @@
 //! Logs failed handshakes with etcd's messages, under a rate limit, and keeps the last ones for `gravenctl doctor`.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
 use std::time::Instant;
 
 use base::text::LogRateLimiter;
 use base::threads::lock;
-use tokio::io::{AsyncRead, AsyncWriteExt};
 
 use super::Endpoint;
 

@@ -1,6 +1,5 @@
 //! The results of receiving a frame.
 
-use super::output::Output;
 use super::streams::StreamKey;
 use crate::http2::frame::code;
 
@@ -52,19 +51,19 @@ pub struct ConnectionError {
 }
 
 impl ConnectionError {
-    const fn protocol(reason: &'static str) -> ConnectionError {
+    pub(super) const fn protocol(reason: &'static str) -> ConnectionError {
         ConnectionError { code: code::PROTOCOL_ERROR, reason }
     }
 
-    const fn frame_size(reason: &'static str) -> ConnectionError {
+    pub(super) const fn frame_size(reason: &'static str) -> ConnectionError {
         ConnectionError { code: code::FRAME_SIZE_ERROR, reason }
     }
 
-    const fn flow_control(reason: &'static str) -> ConnectionError {
+    pub(super) const fn flow_control(reason: &'static str) -> ConnectionError {
         ConnectionError { code: code::FLOW_CONTROL_ERROR, reason }
     }
 
-    const fn flood(reason: &'static str) -> ConnectionError {
+    pub(super) const fn flood(reason: &'static str) -> ConnectionError {
         ConnectionError { code: code::ENHANCE_YOUR_CALM, reason }
     }
 }

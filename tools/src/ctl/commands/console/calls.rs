@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use api::schema::Call;
 use bytes::{Buf, BufMut, Bytes};
-use http_body_util::BodyExt;
 use hyper::http::uri::PathAndQuery;
 use net::front::http::HttpResponse;
 use prost::Message;

@@ -21,7 +21,6 @@ use server_base::admin_api::gravenpb::{
     AlarmFacts, DiagnoseRequest, ExamineResponse, Finding, MemberDetails, MemberFacts, MemberReport,
     RecordedMember, ReplicaStatusRequest,
 };
-use tokio::io::AsyncReadExt;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
