@@ -18,7 +18,7 @@ pub(super) fn new_durations() -> Box<Durations> {
 }
 
 #[derive(Default)]
-struct Cells {
+pub(super) struct Cells {
     /// The last bucket is `+Inf`.
     buckets: [AtomicU64; BOUNDS.len() + 1],
     nanos: AtomicU64,
