@@ -20,6 +20,7 @@ mod tail;
 mod tests;
 mod tree;
 mod verified;
+mod view_expiry;
 mod working_state;
 mod write;
 
@@ -58,7 +59,7 @@ pub(crate) use space::lent_pages::{IoBuffer, NewValue, ValueWriter, pages_of};
 pub(crate) use tail::OpenBytes;
 pub(crate) use tree::Tree;
 pub(crate) use verified::Trust;
-pub use working_state::{ExpiryCause, ViewPriority};
+pub use view_expiry::{ExpiryCause, ViewPriority};
 
 use crate::limits::USER_META_BYTES;
 

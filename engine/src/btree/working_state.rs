@@ -1,7 +1,6 @@
 //! The working state, and publishing it as a view for readers.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use base::mutants::fault;
 
@@ -11,6 +10,7 @@ use super::pager::Pager;
 use super::search::read::{ReadTxn, View};
 use super::search::run_table::RunTables;
 use super::tail::OpenValue;
+use super::view_expiry::ViewExpiry;
 use super::{Tree, UserMeta};
 use crate::schema::{BUCKETS, Bucket};
 
@@ -140,57 +140,5 @@ impl Tree {
     /// The epoch and the user's bytes of each older view that a reader still holds, oldest first.
     pub(crate) fn held_views(&self) -> impl Iterator<Item = (u64, &UserMeta)> {
         self.pages.views.held().map(|view| (view.epoch, &view.meta))
-    }
-}
-
-// What the writer and the readers of a view tell each other about its end. `space::epochs::views` decides it.
-
-/// What the store was short of when a view expired.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExpiryCause {
-    /// The views pin too many pages in memory.
-    Memory,
-    /// They pin too much of the file.
-    Disk,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct ViewExpiry {
-    /// It is set when the writer asks the readers to end. The view stays valid.
-    cause: OnceLock<ExpiryCause>,
-    /// The number of [`ViewPriority`] values.
-    priorities: AtomicU32,
-}
-
-impl ViewExpiry {
-    pub(crate) fn cause(&self) -> Option<ExpiryCause> {
-        self.cause.get().copied()
-    }
-
-    /// Only the first cause counts.
-    pub(super) fn expire(&self, cause: ExpiryCause) {
-        self.cause.get_or_init(|| cause);
-    }
-
-    pub(super) fn has_priority(&self) -> bool {
-        self.priorities.load(Ordering::Relaxed) > 0
-    }
-}
-
-/// See [`View::prioritize`](crate::View::prioritize). It holds the view too.
-#[derive(Debug)]
-#[must_use]
-pub struct ViewPriority(ReadTxn);
-
-impl ViewPriority {
-    pub(crate) fn new(txn: &ReadTxn) -> ViewPriority {
-        txn.view.expiry.priorities.fetch_add(1, Ordering::Relaxed);
-        ViewPriority(txn.clone())
-    }
-}
-
-impl Drop for ViewPriority {
-    fn drop(&mut self) {
-        self.0.view.expiry.priorities.fetch_sub(1, Ordering::Relaxed);
     }
 }

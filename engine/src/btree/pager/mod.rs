@@ -6,14 +6,15 @@
 //! | this one | the map, the arena, the length of the file, and whether writing has stopped |
 //! | `read` | following a reference, copying a page or run, and reading a few pages of a large value |
 //! | `held` | the reads of the arena, and the rules on which their safety rests |
+//! | `prefetch` | loading pages before they are needed |
 //! | `verify` | checking bytes of the file against their checksum and their reference |
 
 mod held;
+mod prefetch;
 pub(super) mod read;
 pub(super) mod verify;
 
 use std::io;
-use std::ptr::NonNull;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -26,12 +27,10 @@ use super::checkpoint::invariants::wall_seconds;
 use super::checkpoint::meta::{FIRST_DATA_PAGE, MetaGenerations};
 use super::space::disk_state::Growth;
 use super::verified::Verified;
-use crate::btree::page::{FileRun, PageRef, RunRef, Value};
-use crate::btree::verified::Trust;
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::{MAX_PAGES, PAGE_BYTES};
-use crate::mmap::{Arena, ArenaSlot, FilePage, LINE_BYTES, Map, PageBuffer, PageRange, SharedPage, prefetch};
+use crate::mmap::{Arena, FilePage, Map, PageBuffer, PageRange};
 
 /// Access to the pages of one tree, for any thread.
 #[derive(Debug)]
@@ -251,86 +250,4 @@ fn max_pages_in(address_space_bytes: u64) -> u64 {
 /// An empty buffer for reads and writes of the file.
 pub(super) fn new_buffer(bytes: usize) -> Result<PageBuffer, Error> {
     PageBuffer::new(bytes).map_err(|e| Error::io("reserve memory", 0, e))
-}
-
-// Loading pages before they are needed: into the CPU cache, or from the device into the page cache.
-
-/// Prefetches into the CPU cache. They ignore an invalid reference.
-impl Pager {
-    /// Prefetches the first bytes of a value: one cache line, which for a run includes its header.
-    pub(crate) fn prefetch_value(&self, value: Value<'_>) {
-        let first_page = match value {
-            Value::Inline(bytes) => return prefetch(bytes.get(..LINE_BYTES).unwrap_or(bytes)),
-            Value::Run(RunRef::File(run)) => self.unverified_in_file(run.first),
-            Value::Run(RunRef::Arena(run)) => self.unverified_in_arena(run.first),
-        };
-        if let Some(page) = first_page {
-            page.prefetch(0..LINE_BYTES);
-        }
-    }
-
-    /// Prefetches the first `bytes` bytes of a page.
-    #[inline]
-    pub(in crate::btree) fn cpu_prefetch(&self, reference: PageRef, bytes: usize) {
-        if let Some(page) = self.unverified(reference) {
-            page.prefetch(0..bytes);
-        }
-    }
-
-    /// Prefetches `bytes` bytes from the header of a page on.
-    #[inline]
-    pub(in crate::btree) fn prefetch_header(&self, reference: PageRef, bytes: usize) {
-        let header = reference.header().get();
-        if let Some(page) = self.unverified(reference) {
-            page.prefetch(header..header + bytes);
-        }
-    }
-
-    /// The address of the header of a page, only for prefetching.
-    #[inline]
-    pub(in crate::btree) fn header_address(&self, reference: PageRef) -> Option<NonNull<u8>> {
-        self.unverified(reference)?.address(reference.header().get())
-    }
-
-    #[inline]
-    fn unverified(&self, reference: PageRef) -> Option<SharedPage<'_>> {
-        match reference {
-            PageRef::File { page, .. } => self.unverified_in_file(page),
-            PageRef::Arena { slot, .. } => self.unverified_in_arena(slot),
-        }
-    }
-
-    #[inline]
-    fn unverified_in_file(&self, page: FilePage) -> Option<SharedPage<'_>> {
-        if u64::from(page) < self.file_pages() { Some(SharedPage::of(self.map.page(page))) } else { None }
-    }
-
-    #[inline]
-    fn unverified_in_arena(&self, slot: ArenaSlot) -> Option<SharedPage<'_>> {
-        if self.arena.is_mapped(slot) { Some(self.arena.shared_page(slot)) } else { None }
-    }
-}
-
-/// Reads into the page cache.
-impl Pager {
-    /// Starts an asynchronous read, unless the pages lie beyond the end of the file.
-    pub(in crate::btree) fn start_read(&self, range: PageRange) {
-        if range.end() <= self.file_pages() {
-            self.map.prefetch(range.offset(), range.bytes());
-        }
-    }
-
-    /// Loads pages into memory, in one call if the OS supports it.
-    pub(in crate::btree) fn populate(&self, range: PageRange) {
-        base::threads::Stage::call_device(|| self.map.populate(range.offset(), range.bytes()));
-    }
-
-    /// Reads and verifies a run, so that the next access does not wait for the device.
-    pub(in crate::btree) fn read_ahead(&self, run: FileRun, context: ReadContext<'_>) -> Result<(), Error> {
-        if self.is_in_file(run.range()) {
-            self.populate(run.range());
-        }
-        self.value(Value::Run(RunRef::File(run)), Trust::Unexpired, context)?;
-        Ok(())
-    }
 }

@@ -9,7 +9,7 @@ use crate::btree::page::{ExpectedPage, Page, PageRef, Root, Roots, RunRef, Shape
 use crate::btree::pager::Pager;
 use crate::btree::tail::OpenView;
 use crate::btree::verified::Trust;
-use crate::btree::working_state::ViewExpiry;
+use crate::btree::view_expiry::ViewExpiry;
 use crate::btree::{UserMeta, Weight};
 use crate::error::Error;
 use crate::schema::Bucket;

@@ -12,9 +12,9 @@
 //! | the gaps for a step of the sweep ([`Tree::secure_gaps`]) | `Available` | no change | `Low` |
 //! | a page that is being written ([`Growth::allocation_failed`]) | any | no change | `Full` |
 //!
-//! The thread of the background writes makes most attempts. But it also compresses, and has a low priority. Until it
-//! tries, nobody knows that the disk is full, and changes are accepted. So once they have used a quarter of the
-//! reserve, the writer grows the file itself.
+//! The thread of the background writes makes most attempts. But it also compresses, and pauses between its chunks.
+//! Until it tries, nobody knows that the disk is full, and changes are accepted. So once they have used a quarter of
+//! the reserve, the writer grows the file itself.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};

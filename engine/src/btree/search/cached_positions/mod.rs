@@ -13,6 +13,7 @@
 //!
 //! Without them, commits of 64 keys take 26 to 30 % more CPU time in the engine.
 
+mod child_search;
 mod find;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
