@@ -17,7 +17,7 @@
 //! one, or if a running checkpoint contains the leaf. A leaf with patches is not extended. Every copy, also the one in
 //! the file, has its header at offset 0 and no patches.
 //!
-//! Without the second header, insertions take 28 to 48 % more CPU time in the engine.
+//! Without the second header, commits of 64 new keys in random order take 28 % more CPU time through the library.
 #![expect(unsafe_code, reason = "only the epochs know which headers the views use")]
 
 use crate::mmap::ArenaSlot;

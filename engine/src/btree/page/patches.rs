@@ -22,7 +22,8 @@
 //! The first two fields are atomic, and are stored after the bytes that they lead to. All other bytes are written once.
 //! A copy of the leaf has the values in its cells (`edit::copy`), so no patch reaches a private page or the file.
 //!
-//! With a second header or a partial copy instead, commits of 64 updates take 40 % more CPU time in the engine.
+//! Without patches, commits of 64 updates through the library take 45 % more CPU time among 10,000 keys, and 4 % more
+//! among 600,000.
 #![expect(unsafe_code, reason = "readers share the leaf; each block has its safety argument")]
 
 use std::ops::Range;

@@ -21,7 +21,8 @@
 //! Readers build the table, one leaf for every [`MISSES_PER_LEAF`] searches that it would have saved. So opening and
 //! writing cost nothing more. The read that adds the last leaf also packs the table, about 32 bytes for each run.
 //!
-//! Without the table, gets take 29 % more CPU time, and ranges 50 to 98 %.
+//! Without the table, gets through the library take 15 % more CPU time, and ranges of 20 keys 36 %, while the values
+//! are in the history. It saves nothing for values that the sweep has copied to the base.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -6,7 +6,8 @@
 //! The table is a cache that evicts only when it is full. An entry ends when its page is retired, so none outlasts the
 //! swap of a checkpoint that writes its page.
 //!
-//! Without partial copies, insertions take 12 to 20 % more CPU time in the engine.
+//! Without partial copies, single puts of new keys through the library take 5 to 11 % more CPU time. Commits of 64 keys
+//! gain nothing that could be measured.
 
 use crate::btree::page::Lines;
 use crate::mmap::{ArenaSlot, PageNumber, prefetch_line};

@@ -11,7 +11,8 @@
 //!
 //! So cached positions pin no view, and they may be of any age, for other keys or of another tree.
 //!
-//! Without them, commits of 64 keys take 26 to 30 % more CPU time in the engine.
+//! Without them, commits of 64 random keys through the library take 17 % more CPU time if the keys are new, and 8 %
+//! more if they are updates in an aged store.
 
 mod child_search;
 mod find;
