@@ -5,19 +5,16 @@
 //! are no server stubs, because the server has its own gRPC front end.
 //!
 //! The code in `generated/` is checked in, so that a build needs no compiler for `.proto` files. `tests/generated.rs`
-//! writes it. It has the items that prost's derive macros give, but needs no procedural macro.
+//! writes it.
 
 mod fields;
 mod flat;
-#[macro_use]
-mod macros;
 mod rejection;
 pub mod schema;
 pub mod varint;
 
 pub use fields::{Fields, begin_field, bytes_len, field_of_key, fields, type_of_key};
 pub use flat::DecodeFlat;
-pub use macros::name_field_in_error;
 pub use rejection::Rejection;
 
 /// One method of one service.

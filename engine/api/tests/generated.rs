@@ -1,12 +1,10 @@
 //! Compiles the `.proto` files of this crate and of `graven-server-base` without protoc, and compares the result with
 //! their `generated/`. `GRAVEN_BLESS=1` updates that.
 
-#[path = "../derives.rs"]
-mod derives;
 #[path = "../schema.rs"]
 mod schema;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::ffi::OsString;
 use std::fmt::Write;
@@ -103,13 +101,7 @@ fn generate(out: &Path) -> Result<(), Box<dyn Error>> {
     methods.push(']');
     std::fs::write(out.join("methods.rs"), methods)?;
 
-    let packages: BTreeSet<_> = set.file.iter().map(|file| file.package().to_owned()).collect();
-    configuration(out).compile_fds(set)?;
-    for package in packages {
-        let path = out.join(format!("{package}.rs"));
-        std::fs::write(&path, derives::replace(&std::fs::read_to_string(&path)?))?;
-    }
-    Ok(())
+    Ok(configuration(out).compile_fds(set)?)
 }
 
 fn generate_admin_api(out: &Path) -> Result<(), Box<dyn Error>> {

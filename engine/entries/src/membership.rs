@@ -1,8 +1,7 @@
 //! The cluster's membership, and changes to it, one member at a time.
 
 use bytes::{Buf, BufMut, Bytes};
-use prost::encoding::{self, DecodeContext, WireType, int32, uint64};
-use prost::{DecodeError, Message};
+use prost::Message;
 
 use crate::error::Error;
 use crate::witness::FORCED_REMOVAL;
@@ -34,12 +33,16 @@ pub struct MembershipChange {
 }
 
 /// The protobuf message `raftpb.ConfChange` as etcd encodes it, including fields that are zero.
-#[derive(Default)]
+#[derive(Message)]
 pub struct ConfChange {
+    #[prost(uint64, optional, tag = "1")]
     pub(crate) id: Option<u64>,
     /// 0 adds a voter or promotes a learner, 1 removes, 2 updates, 3 adds a learner.
+    #[prost(int32, optional, tag = "2")]
     pub(crate) change_type: Option<i32>,
+    #[prost(uint64, optional, tag = "3")]
     pub(crate) node_id: Option<u64>,
+    #[prost(bytes = "bytes", optional, tag = "4")]
     pub(crate) context: Option<Bytes>,
 }
 
@@ -56,57 +59,6 @@ impl ConfChange {
 
     pub(crate) fn read(data: &[u8]) -> Result<ConfChange, Error> {
         ConfChange::decode(data).map_err(|error| malformed_change(error.to_string()))
-    }
-}
-
-// Not derived, so that the library needs no procedural macro.
-impl Message for ConfChange {
-    fn encode_raw(&self, buf: &mut impl BufMut) {
-        if let Some(id) = &self.id {
-            uint64::encode(1, id, buf);
-        }
-        if let Some(change_type) = &self.change_type {
-            int32::encode(2, change_type, buf);
-        }
-        if let Some(node_id) = &self.node_id {
-            uint64::encode(3, node_id, buf);
-        }
-        if let Some(context) = &self.context {
-            encoding::bytes::encode(4, context, buf);
-        }
-    }
-
-    fn merge_field(
-        &mut self,
-        tag: u32,
-        wire_type: WireType,
-        buf: &mut impl Buf,
-        ctx: DecodeContext,
-    ) -> Result<(), DecodeError> {
-        let (field, result) = match tag {
-            1 => ("id", uint64::merge(wire_type, self.id.get_or_insert(0), buf, ctx)),
-            2 => ("change_type", int32::merge(wire_type, self.change_type.get_or_insert(0), buf, ctx)),
-            3 => ("node_id", uint64::merge(wire_type, self.node_id.get_or_insert(0), buf, ctx)),
-            4 => {
-                ("context", encoding::bytes::merge(wire_type, self.context.get_or_insert_default(), buf, ctx))
-            }
-            _ => return encoding::skip_field(wire_type, tag, buf, ctx),
-        };
-        result.map_err(|mut error| {
-            error.push("ConfChange", field);
-            error
-        })
-    }
-
-    fn encoded_len(&self) -> usize {
-        self.id.map_or(0, |id| uint64::encoded_len(1, &id))
-            + self.change_type.map_or(0, |number| int32::encoded_len(2, &number))
-            + self.node_id.map_or(0, |id| uint64::encoded_len(3, &id))
-            + self.context.as_ref().map_or(0, |context| encoding::bytes::encoded_len(4, context))
-    }
-
-    fn clear(&mut self) {
-        *self = ConfChange::default();
     }
 }
 

@@ -14,24 +14,21 @@ pub(crate) const FIELD: u32 = 20100;
 const KEY_PREFIX: &[u8] = b"feed/";
 
 /// A stored feed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Feed {
     /// The consumer needs the changes after this revision. The feed has ended if that is below the oldest revision.
+    #[prost(int64, tag = "1")]
     pub position: i64,
+    #[prost(bytes = "bytes", tag = "2")]
     start: Bytes,
     /// Exclusive. It counts only if the range is neither unbounded nor a single key.
+    #[prost(bytes = "bytes", tag = "3")]
     end: Bytes,
+    #[prost(bool, tag = "4")]
     is_single_key: bool,
+    #[prost(bool, tag = "5")]
     is_unbounded: bool,
 }
-
-api::message!(Feed {
-    1 => position: int64,
-    2 => start: bytes,
-    3 => end: bytes,
-    4 => is_single_key: bool,
-    5 => is_unbounded: bool,
-});
 
 impl Feed {
     /// The keys whose changes it delivers.
@@ -68,20 +65,17 @@ impl Feed {
 }
 
 /// Creates, advances or removes a feed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct FeedChange {
+    #[prost(string, tag = "1")]
     name: String,
+    #[prost(message, optional, tag = "2")]
     created: Option<Feed>,
+    #[prost(int64, tag = "3")]
     position: i64,
+    #[prost(bool, tag = "4")]
     is_removed: bool,
 }
-
-api::message!(FeedChange {
-    1 => name: string,
-    2 => created: optional message,
-    3 => position: int64,
-    4 => is_removed: bool,
-});
 
 impl FeedChange {
     /// Creates a feed at the revision at which this is applied, unless it exists.

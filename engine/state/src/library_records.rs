@@ -13,13 +13,13 @@ use crate::lost_revisions;
 use crate::snapshot::is_library_key;
 
 /// A request that sets one record.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, prost::Message)]
 pub struct LibraryRecord {
+    #[prost(bytes = "bytes", tag = "20011")]
     pub key: Bytes,
+    #[prost(bytes = "bytes", tag = "20012")]
     pub value: Bytes,
 }
-
-api::message!(LibraryRecord { 20011 => key: bytes, 20012 => value: bytes });
 
 impl LibraryRecord {
     /// The operation of its entry.
@@ -56,18 +56,15 @@ pub const OWNER_READ_WRITE: u32 = 0o600;
 pub const ALL_READ_WRITE: u32 = 0o666;
 
 /// The fields of those options that a server follows too. One that was never named is 0.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, prost::Message)]
 pub struct FileOptions {
+    #[prost(uint32, tag = "3")]
     pub compression: u32,
+    #[prost(bytes = "bytes", repeated, tag = "4")]
     pub uncompressed_prefixes: Vec<Bytes>,
+    #[prost(uint32, tag = "5")]
     pub file_mode: u32,
 }
-
-api::message!(FileOptions {
-    3 => compression: uint32,
-    4 => uncompressed_prefixes: repeated bytes,
-    5 => file_mode: uint32,
-});
 
 impl FileOptions {
     pub fn load(contents: Contents<'_>) -> Result<FileOptions, engine::Error> {

@@ -25,36 +25,33 @@ const STEPS: u64 = 16;
 const MIN_STEP_MICROS: u64 = 10_000;
 
 /// The record.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, prost::Message)]
 struct RevisionTimes {
     /// Oldest first.
+    #[prost(message, repeated, tag = "1")]
     notes: Vec<Note>,
     /// The record's clock when it was stored. The other fields describe the same moment.
+    #[prost(uint64, tag = "2")]
     now_micros: u64,
+    #[prost(uint64, tag = "3")]
     boot_id: u64,
+    #[prost(uint64, tag = "4")]
     boot_micros: u64,
     /// The highest reading so far.
+    #[prost(uint64, tag = "5")]
     wall_micros: u64,
+    #[prost(bool, tag = "6")]
     is_wall_clock_behind: bool,
 }
 
-api::message!(RevisionTimes {
-    1 => notes: repeated message,
-    2 => now_micros: uint64,
-    3 => boot_id: uint64,
-    4 => boot_micros: uint64,
-    5 => wall_micros: uint64,
-    6 => is_wall_clock_behind: bool,
-});
-
 /// The store had this revision by this time.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, prost::Message)]
 struct Note {
+    #[prost(int64, tag = "1")]
     revision: Revision,
+    #[prost(uint64, tag = "2")]
     micros: u64,
 }
-
-api::message!(Note { 1 => revision: int64, 2 => micros: uint64 });
 
 pub(super) struct Period {
     period_micros: u64,

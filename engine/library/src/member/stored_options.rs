@@ -27,26 +27,23 @@ const NONE: u32 = 5;
 const ON: u32 = 1;
 
 /// The record, of which a server reads [`library_records::FileOptions`]. A field that was never named is 0.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct StoredOptions {
+    #[prost(uint32, tag = "1")]
     retention: u32,
     /// Bytes, revisions or nanoseconds.
+    #[prost(uint64, tag = "2")]
     retention_amount: u64,
+    #[prost(uint32, tag = "3")]
     compression: u32,
+    #[prost(bytes = "bytes", repeated, tag = "4")]
     uncompressed_prefixes: Vec<Bytes>,
+    #[prost(uint32, tag = "5")]
     file_mode: u32,
     /// See [`Settings::earlier_revision`].
+    #[prost(int64, tag = "6")]
     earlier_revision: i64,
 }
-
-api::message!(StoredOptions {
-    1 => retention: uint32,
-    2 => retention_amount: uint64,
-    3 => compression: uint32,
-    4 => uncompressed_prefixes: repeated bytes,
-    5 => file_mode: uint32,
-    6 => earlier_revision: int64,
-});
 
 /// Whether a store's data is a server's, if the store does not show that itself.
 #[derive(Clone, Copy, PartialEq, Eq)]

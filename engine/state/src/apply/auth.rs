@@ -223,20 +223,18 @@ pub(super) fn is_auth_operation(operation: Operation) -> bool {
 }
 
 /// The fields that the requests have in common. The first names a user or a role.
-#[derive(Debug, Default)]
+#[derive(Message)]
 struct Subject {
+    #[prost(string, tag = "1")]
     name: String,
 }
 
-api::message!(Subject { 1 => name: string });
-
 /// A request that grants a role to a user, or revokes it.
-#[derive(Debug, Default)]
+#[derive(Message)]
 struct UserRole {
+    #[prost(string, tag = "2")]
     role: String,
 }
-
-api::message!(UserRole { 2 => role: string });
 
 /// Logs changes of users and roles with etcd's messages and fields. The fields `name`, `role` and `by`, the user who
 /// made the change, are Graven's own.

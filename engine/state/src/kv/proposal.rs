@@ -326,16 +326,18 @@ const ID_KEY: u8 = 0x08;
 /// unwrapped in an entry, and are translated to their v3 equivalents.
 ///
 /// `etcdserverpb.Request`
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, PartialEq, Message)]
 pub(super) struct V2Request {
+    #[prost(uint64, tag = "1")]
     pub id: u64,
+    #[prost(string, tag = "2")]
     method: String,
     /// etcd declares the path and the value as strings, but clients may write any bytes.
+    #[prost(bytes = "vec", tag = "3")]
     path: Vec<u8>,
+    #[prost(bytes = "vec", tag = "4")]
     value: Vec<u8>,
 }
-
-api::message!(V2Request { 1 => id: uint64, 2 => method: string, 3 => path: bytes, 4 => value: bytes });
 
 impl V2Request {
     /// Decodes a v2 entry. It starts with its id, and has its method in a field that v3 requests do not use.

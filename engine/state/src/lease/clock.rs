@@ -49,41 +49,38 @@ pub struct SystemClocks {
 }
 
 /// The lease clock, the wall clock and the boot clock at one moment. 0.5.0 has only the first four fields.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ClockReading {
     /// Identifies the lease clock. It is never 0.
+    #[prost(uint64, tag = "1")]
     pub clock_id: u64,
+    #[prost(uint64, tag = "2")]
     pub elapsed_micros: u64,
     /// The latest of the wall times, since the Unix epoch.
+    #[prost(uint64, tag = "3")]
     pub wall_micros: u64,
     /// The term of the entry. Apply sets it.
+    #[prost(uint64, tag = "4")]
     pub term: u64,
+    #[prost(uint64, tag = "5")]
     pub boot_id: u64,
+    #[prost(uint64, tag = "6")]
     pub boot_micros: u64,
     /// See `wall_times.rs`.
+    #[prost(uint64, repeated, tag = "7")]
     pub exact_wall_micros: Vec<u64>,
+    #[prost(uint64, repeated, tag = "8")]
     pub min_wall_micros: Vec<u64>,
     /// The clock continues after this reading, whatever has written since. It is false up to 0.6.0.
+    #[prost(bool, tag = "10")]
     pub continues: bool,
     /// Every lease has a deadline in the index (`stored.rs`).
+    #[prost(bool, tag = "11")]
     pub has_all_deadlines: bool,
     /// Reads may hide the keys up to this deadline, so after a restart of the machine the clock shows at least this time.
+    #[prost(uint64, tag = "12")]
     pub min_after_restart_micros: u64,
 }
-
-api::message!(ClockReading {
-    1 => clock_id: uint64,
-    2 => elapsed_micros: uint64,
-    3 => wall_micros: uint64,
-    4 => term: uint64,
-    5 => boot_id: uint64,
-    6 => boot_micros: uint64,
-    7 => exact_wall_micros: packed uint64,
-    8 => min_wall_micros: packed uint64,
-    10 => continues: bool,
-    11 => has_all_deadlines: bool,
-    12 => min_after_restart_micros: uint64,
-});
 
 /// The lease clock of an open store.
 pub struct LeaseClock {

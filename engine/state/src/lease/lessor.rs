@@ -18,15 +18,15 @@ pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
 
 /// An expired lease. It is revoked only in the term of the leader that detected the expiry, because a paused leader
 /// must not revoke a lease that its successor has renewed. Logs of format 1 contain this message.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ExpiredLease {
     /// The lease id.
+    #[prost(int64, tag = "1")]
     pub id: i64,
     /// The leader's term.
+    #[prost(uint64, tag = "2")]
     pub term: u64,
 }
-
-api::message!(ExpiredLease { 1 => id: int64, 2 => term: uint64 });
 
 /// Tracks the TTLs of leases. Its locks are short, and renewals do not wait for each other.
 pub struct Lessor {

@@ -19,54 +19,48 @@ use super::{ClockReading, MAX_TTL_SECONDS, seconds_rounded_up};
 const INDEX_PREFIX: &[u8] = b"due/";
 
 /// A `leasepb::Lease` with the library's fields.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct StoredLease {
+    #[prost(int64, tag = "1")]
     pub id: i64,
     /// In seconds, rounded up.
+    #[prost(int64, tag = "2")]
     pub ttl: i64,
+    #[prost(int64, tag = "3")]
     pub remaining_ttl: i64,
     /// Up to 0.6.0 a deadline had the id of its clock, and no index.
+    #[prost(uint64, tag = "20001")]
     pub old_clock_id: u64,
+    #[prost(uint64, tag = "20002")]
     pub old_deadline_micros: u64,
     /// 0 for none.
+    #[prost(uint64, tag = "20003")]
     pub deadline_micros: u64,
     /// By how much `ttl` is rounded up.
+    #[prost(uint64, tag = "20004")]
     pub rounding_millis: u64,
 }
-
-api::message!(StoredLease {
-    1 => id: int64,
-    2 => ttl: int64,
-    3 => remaining_ttl: int64,
-    20001 => old_clock_id: uint64,
-    20002 => old_deadline_micros: uint64,
-    20003 => deadline_micros: uint64,
-    20004 => rounding_millis: uint64,
-});
 
 /// Further fields of a `LeaseGrantRequest`, as in [`StoredLease`].
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, prost::Message)]
 pub struct GrantTimes {
+    #[prost(uint64, tag = "20003")]
     pub deadline_micros: u64,
+    #[prost(uint64, tag = "20004")]
     pub rounding_millis: u64,
 }
 
-api::message!(GrantTimes { 20003 => deadline_micros: uint64, 20004 => rounding_millis: uint64 });
-
 /// Further fields of a `LeaseCheckpointRequest`. A list is empty, or has a deadline for each checkpoint.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, prost::Message)]
 pub struct CheckpointTimes {
+    #[prost(message, optional, tag = "20001")]
     pub reading: Option<ClockReading>,
     /// Only in logs of 0.5.0 and 0.6.0.
+    #[prost(uint64, repeated, tag = "20002")]
     pub old_deadlines_micros: Vec<u64>,
+    #[prost(uint64, repeated, tag = "20003")]
     pub deadlines_micros: Vec<u64>,
 }
-
-api::message!(CheckpointTimes {
-    20001 => reading: optional message,
-    20002 => old_deadlines_micros: packed uint64,
-    20003 => deadlines_micros: packed uint64,
-});
 
 /// A place in the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
