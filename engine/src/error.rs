@@ -1,15 +1,15 @@
 //! Errors of the storage engine. The caller must stop, unless a variant says otherwise.
 
-use std::fmt;
 use std::io;
 
 use crate::limits::PAGE_BYTES;
 
 /// A storage failure. It is never a response to a client: the engine stops, and the process exits with the error's
 /// text. Only [`Error::NoSpace`] is recoverable.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// An operation on the file failed or was short. It is never retried.
+    #[error("{operation} at byte {offset}{} of {file}: {source}", page_of(.operation, *.offset))]
     Io {
         /// The file's path, or "the database" if that is unknown.
         file: String,
@@ -21,6 +21,7 @@ pub enum Error {
         source: io::Error,
     },
     /// Corruption: the bytes in the file differ from what was written.
+    #[error("page {page} (byte {}) of {file} is corrupt: {reason}", .page.saturating_mul(PAGE_BYTES as u64))]
     Damaged {
         /// The file's path, or "the database" if that is unknown.
         file: String,
@@ -30,6 +31,7 @@ pub enum Error {
         reason: String,
     },
     /// All pages are intact, but their contents are inconsistent.
+    #[error("{file} is inconsistent: {reason}")]
     Inconsistent {
         /// The file's path, or "the database" if that is unknown.
         file: String,
@@ -37,8 +39,10 @@ pub enum Error {
         reason: String,
     },
     /// The file was written by another program.
+    #[error("not a graven database: {0}")]
     Foreign(String),
     /// The file was written by a newer version of the format.
+    #[error("database format {found} is newer than the newest this program reads ({supported})")]
     NewerFormat {
         /// Version in the file.
         found: u32,
@@ -46,6 +50,7 @@ pub enum Error {
         supported: u32,
     },
     /// The file has an older format version, which this release does not read.
+    #[error("database format {found} is older than the oldest this program reads ({supported})")]
     OlderFormat {
         /// Version in the file.
         found: u32,
@@ -54,6 +59,7 @@ pub enum Error {
     },
     /// The file system or a quota is full, so the file could not grow or its free pages could not be written. The
     /// checkpoint was aborted without effect. The store continues in memory, and the next checkpoint may succeed.
+    #[error("{file} has no space for {wanted_bytes} more bytes: {source}")]
     NoSpace {
         /// The file's path.
         file: String,
@@ -63,13 +69,16 @@ pub enum Error {
         source: io::Error,
     },
     /// The changes to a store that may not be written have outgrown their memory.
+    #[error("the changes that are only in the log need more than {limit_bytes} bytes of memory")]
     OutOfMemory {
         /// The memory that they may take.
         limit_bytes: usize,
     },
     /// An earlier write or sync failed. The contents of the disk are unknown, so nothing more is written.
+    #[error("the database stopped after an earlier storage error")]
     Poisoned,
     /// A limit of the format would be exceeded.
+    #[error("{what} of {found} exceeds the limit of {limit}")]
     Limit {
         /// The name of the limit.
         what: &'static str,
@@ -78,46 +87,6 @@ pub enum Error {
         /// The maximum allowed.
         limit: u64,
     },
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io { file, operation, offset, source } => {
-                write!(f, "{operation} at byte {offset}{} of {file}: {source}", page_of(operation, *offset))
-            }
-            Self::Damaged { file, page, reason } => write!(
-                f,
-                "page {page} (byte {}) of {file} is corrupt: {reason}",
-                page.saturating_mul(PAGE_BYTES as u64)
-            ),
-            Self::Inconsistent { file, reason } => write!(f, "{file} is inconsistent: {reason}"),
-            Self::Foreign(reason) => write!(f, "not a graven database: {reason}"),
-            Self::NewerFormat { found, supported } => {
-                write!(f, "database format {found} is newer than the newest this program reads ({supported})")
-            }
-            Self::OlderFormat { found, supported } => {
-                write!(f, "database format {found} is older than the oldest this program reads ({supported})")
-            }
-            Self::NoSpace { file, wanted_bytes, source } => {
-                write!(f, "{file} has no space for {wanted_bytes} more bytes: {source}")
-            }
-            Self::OutOfMemory { limit_bytes } => {
-                write!(f, "the changes that are only in the log need more than {limit_bytes} bytes of memory")
-            }
-            Self::Poisoned => f.write_str("the database stopped after an earlier storage error"),
-            Self::Limit { what, found, limit } => write!(f, "{what} of {found} exceeds the limit of {limit}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Io { source, .. } | Self::NoSpace { source, .. } => Some(source),
-            _ => None,
-        }
-    }
 }
 
 /// The page number to show for an operation on pages.

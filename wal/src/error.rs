@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 /// After [`Error::Io`] the log is poisoned: appends fail until it is reopened, and the process is expected to exit.
 /// [`Error::NoSegment`], [`Error::TooLarge`] and [`Error::Order`] reject a batch, and the log stays usable. The other
 /// errors come from opening, and leave the files unchanged.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file operation failed. A failed sync is never retried, because the device's contents are then unknown.
+    #[error("{operation} {path} at offset {offset}: {source}")]
     Io {
         /// The operation: `write`, `read`, `open`, `rename`...
         operation: &'static str,
@@ -23,9 +24,17 @@ pub enum Error {
         source: io::Error,
     },
     /// An earlier operation failed; this repeats its error.
+    #[error(
+        "the log is stopped after an earlier failure: {} {} at offset {}: {}",
+        .0.operation,
+        .0.path.display(),
+        .0.offset,
+        .0.message
+    )]
     Poisoned(Poison),
     /// There is no space or no file descriptor for the next segment. The batch is not appended, the log is not
     /// poisoned, and the next append that needs the segment retries. Other preallocation failures are [`Error::Io`].
+    #[error("no room for the next segment: {operation} {path}: {source}")]
     NoSegment {
         /// The operation that failed.
         operation: &'static str,
@@ -35,6 +44,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The batch does not fit into one segment.
+    #[error("a batch of {bytes} bytes does not fit into one frame (limit {limit} bytes)")]
     TooLarge {
         /// Bytes of the batch with its framing.
         bytes: u64,
@@ -42,6 +52,7 @@ pub enum Error {
         limit: u64,
     },
     /// Entries are not consecutive, leave a gap after the last entry, or replace entries that were released.
+    #[error("entry {found} cannot be appended: the log accepts {lowest} to {highest}")]
     Order {
         /// Index of the entry.
         found: u64,
@@ -51,23 +62,28 @@ pub enum Error {
         highest: u64,
     },
     /// The metadata does not fit into a segment header.
+    #[error("metadata has {bytes} bytes, more than 256")]
     MetadataTooLong {
         /// Its length.
         bytes: usize,
     },
     /// The directory already contains a log.
+    #[error("{dir} already contains a log")]
     Exists {
         /// The directory.
         dir: PathBuf,
     },
     /// There is no log in the directory.
+    #[error("{dir} holds no log")]
     NotFound {
         /// The directory.
         dir: PathBuf,
     },
     /// Data that was durable is corrupt.
+    #[error(transparent)]
     Damaged(Box<Corruption>),
     /// A segment that the log needs is missing.
+    #[error("segment {id} is missing: {path} was expected ({evidence})")]
     MissingSegment {
         /// Its id.
         id: u64,
@@ -77,6 +93,7 @@ pub enum Error {
         evidence: String,
     },
     /// A file's header names another segment than its file name: it was swapped, copied or renamed.
+    #[error("{path} contains segment {found}, expected segment {expected}")]
     Misplaced {
         /// The file.
         path: PathBuf,
@@ -86,6 +103,7 @@ pub enum Error {
         found: u64,
     },
     /// A segment does not continue the previous one: it comes from another log.
+    #[error("{path} belongs to another log: expected {expected}, found {found}")]
     Foreign {
         /// The file.
         path: PathBuf,
@@ -95,6 +113,7 @@ pub enum Error {
         found: String,
     },
     /// Written by a later release.
+    #[error("{path} has format version {found}; this release reads up to {supported}")]
     NewerVersion {
         /// The file.
         path: PathBuf,
@@ -103,57 +122,6 @@ pub enum Error {
         /// The newest supported version.
         supported: u32,
     },
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io { operation, path, offset, source } => {
-                write!(f, "{operation} {} at offset {offset}: {source}", path.display())
-            }
-            Self::Poisoned(Poison { operation, path, offset, message, .. }) => write!(
-                f,
-                "the log is stopped after an earlier failure: {operation} {} at offset {offset}: {message}",
-                path.display()
-            ),
-            Self::NoSegment { operation, path, source } => {
-                write!(f, "no room for the next segment: {operation} {}: {source}", path.display())
-            }
-            Self::TooLarge { bytes, limit } => {
-                write!(f, "a batch of {bytes} bytes does not fit into one frame (limit {limit} bytes)")
-            }
-            Self::Order { found, lowest, highest } => {
-                write!(f, "entry {found} cannot be appended: the log accepts {lowest} to {highest}")
-            }
-            Self::MetadataTooLong { bytes } => write!(f, "metadata has {bytes} bytes, more than 256"),
-            Self::Exists { dir } => write!(f, "{} already contains a log", dir.display()),
-            Self::NotFound { dir } => write!(f, "{} holds no log", dir.display()),
-            Self::Damaged(error) => fmt::Display::fmt(error, f),
-            Self::MissingSegment { id, path, evidence } => {
-                write!(f, "segment {id} is missing: {} was expected ({evidence})", path.display())
-            }
-            Self::Misplaced { path, expected, found } => {
-                write!(f, "{} contains segment {found}, expected segment {expected}", path.display())
-            }
-            Self::Foreign { path, expected, found } => {
-                write!(f, "{} belongs to another log: expected {expected}, found {found}", path.display())
-            }
-            Self::NewerVersion { path, found, supported } => write!(
-                f,
-                "{} has format version {found}; this release reads up to {supported}",
-                path.display()
-            ),
-        }
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Io { source, .. } | Self::NoSegment { source, .. } => Some(source),
-            _ => None,
-        }
-    }
 }
 
 impl Error {
@@ -218,7 +186,8 @@ impl Poison {
 }
 
 /// The location of corrupt data, and the evidence that it was once durable.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{path} is corrupt at offset {offset}: expected {expected}, found {found} ({evidence})")]
 pub struct Corruption {
     /// The file.
     pub path: PathBuf,
@@ -231,16 +200,6 @@ pub struct Corruption {
     /// Why this is not an unacknowledged torn write.
     pub evidence: Evidence,
 }
-
-impl fmt::Display for Corruption {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Corruption { path, offset, expected, found, evidence } = self;
-        let path = path.display();
-        write!(f, "{path} is corrupt at offset {offset}: expected {expected}, found {found} ({evidence})")
-    }
-}
-
-impl std::error::Error for Corruption {}
 
 /// How recovery distinguishes corruption from a torn write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

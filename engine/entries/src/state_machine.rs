@@ -4,9 +4,9 @@
 //! member runs.
 
 use std::any::Any;
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, mem};
 
 use bytes::Bytes;
 
@@ -28,48 +28,39 @@ pub enum SpaceEffect {
 }
 
 /// Why a proposal or a read was rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum RejectReason {
     /// No leader is known, or this member cannot keep up with it. The proposal was not applied.
+    #[error("no leader")]
     NoLeader,
     /// This member does not lead in the required term, and the request cannot be forwarded. It was not applied.
+    #[error("not the leader")]
     NotLeader,
     /// The state machine does not recognize the request. It was not applied.
+    #[error("unknown request")]
     Unknown,
     /// Larger than `Limits::proposal_bytes`. It was not applied.
+    #[error("proposal is too large")]
     TooLarge,
     /// A `Limits` bound on pending requests is exceeded. It was not applied; retry later.
+    #[error("too many proposals are pending")]
     TooMany,
     /// The disk is full. It was not applied; retry when there is space.
+    #[error("no space left for the log")]
     NoSpace,
     /// The log is corrupt. The proposal was not applied; retry after the state is stored and the log restarted.
+    #[error("the log is corrupt")]
     LogDamaged,
     /// Another leader replaced the entry. It was not applied.
+    #[error("overwritten by a new leader")]
     Overwritten,
     /// The leader changed while the request was in flight. It may or may not be applied later.
+    #[error("leader changed")]
     LeaderChanged,
     /// The member is stopping. A proposal that was already in the log may or may not be applied later.
+    #[error("stopped")]
     Stopped,
 }
-
-impl fmt::Display for RejectReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NoLeader => "no leader",
-            Self::NotLeader => "not the leader",
-            Self::Unknown => "unknown request",
-            Self::TooLarge => "proposal is too large",
-            Self::TooMany => "too many proposals are pending",
-            Self::NoSpace => "no space left for the log",
-            Self::LogDamaged => "the log is corrupt",
-            Self::Overwritten => "overwritten by a new leader",
-            Self::LeaderChanged => "leader changed",
-            Self::Stopped => "stopped",
-        })
-    }
-}
-
-impl std::error::Error for RejectReason {}
 
 /// The current leader. Reported on every change, always before entries of the new term are applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,5 @@
 //! The status of a member that runs raft. The driver of `graven-replication` writes it, and any thread may read it.
 
-use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -29,24 +28,15 @@ pub struct PeerProgress {
 }
 
 /// Why a member cannot keep up with its leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Lag {
     /// The disk of the log or of the state has no space for committed entries.
+    #[error("this member is behind the leader because its disk is full")]
     DiskFull = 1,
     /// Committed entries are not applied within two election timeouts, for any other reason.
+    #[error("this member is more than two election timeouts behind the leader")]
     Slow = 2,
 }
-
-impl fmt::Display for Lag {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::DiskFull => "this member is behind the leader because its disk is full",
-            Self::Slow => "this member is more than two election timeouts behind the leader",
-        })
-    }
-}
-
-impl std::error::Error for Lag {}
 
 /// The estimated CPU time of a serial stage; see [`Status::stage_cpu_times`].
 #[derive(Debug, Default)]

@@ -1,8 +1,8 @@
 //! The error type. `member/failures.rs` makes it from the errors of the log and the database.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fmt, io};
 
 use api::Rejection;
 
@@ -25,12 +25,17 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 ///
 /// A write that fails has changed nothing, unless the error is [`Error::Io`] or [`Error::Corrupt`]. After those, the
 /// write is either complete or absent when the directory is opened again.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The directory is in use: by another process, or by a [`Store`](crate::Store), [`View`](crate::View) or
     /// [`Watcher`](crate::Watcher) of this one. Keyspaces, loaders, transactions and iterators hold a store or a view.
     #[non_exhaustive]
+    #[error(
+        "data directory {path} is in use by another process, or by a store, keyspace, loader, transaction, view, \
+         iterator or watcher of this one; {}",
+        lock_advice(.timeout)
+    )]
     Locked {
         /// The directory.
         path: PathBuf,
@@ -39,18 +44,25 @@ pub enum Error {
     },
     /// The directory holds no store, and the options forbid creating one.
     #[non_exhaustive]
+    #[error("there is no store in {path}")]
     NotFound {
         /// The directory.
         path: PathBuf,
     },
     /// The call would write, and the store was opened with [`Options::read_only`](crate::Options::read_only).
     #[non_exhaustive]
+    #[error("the store in {path} was opened read-only")]
     ReadOnly {
         /// The directory.
         path: PathBuf,
     },
     /// The directory belongs to a member that has peers. Writing to it would make it differ from them.
     #[non_exhaustive]
+    #[error(
+        "data directory {path} belongs to a member of a cluster ({}): remove the other members first, or start \
+         graven once with --force-new-cluster",
+        .members.join(", ")
+    )]
     InCluster {
         /// The directory.
         path: PathBuf,
@@ -60,6 +72,7 @@ pub enum Error {
     /// The directory does not hold a complete store of a known format. It may have etcd's data, or an interrupted
     /// restore.
     #[non_exhaustive]
+    #[error("cannot open {path}: {reason}")]
     Unusable {
         /// The directory, or the file that shows the problem.
         path: PathBuf,
@@ -68,6 +81,7 @@ pub enum Error {
     },
     /// Stored bytes are corrupt. The store is poisoned.
     #[non_exhaustive]
+    #[error("{}", with_path(.path, .reason))]
     Corrupt {
         /// The file, or the log's directory.
         path: PathBuf,
@@ -77,6 +91,7 @@ pub enum Error {
     /// A system call failed. The store is poisoned, unless the file is the target of a snapshot, or a temporary file of
     /// a transaction.
     #[non_exhaustive]
+    #[error("{}", with_path(.path, .reason))]
     Io {
         /// The file, or the log's directory.
         path: PathBuf,
@@ -87,6 +102,7 @@ pub enum Error {
     },
     /// The disk is full. Reads continue, and writes succeed again when there is space.
     #[non_exhaustive]
+    #[error("no space left for {path}: its disk is too full, or it has reached ulimit -f; {FREE_SPACE}")]
     NoSpace {
         /// The database, or the log's directory.
         path: PathBuf,
@@ -94,6 +110,10 @@ pub enum Error {
     /// A [read-only](crate::Options::read_only) store keeps the changes that a crash has left in the log in memory, and
     /// they do not fit. Opening the store once for writing moves them to the database, and needs far less memory.
     #[non_exhaustive]
+    #[error(
+        "cannot open {path} read-only: the changes in its log need more than {limit} bytes of memory; open it once \
+         for writing"
+    )]
     OutOfMemory {
         /// The directory.
         path: PathBuf,
@@ -104,6 +124,7 @@ pub enum Error {
     /// The process cannot open a file of the store: it has no free file descriptor, or it has given up the permission
     /// since it opened the store. Reads continue, and writes succeed again when the cause is gone.
     #[non_exhaustive]
+    #[error("cannot open a file in {path}: {reason}")]
     Unavailable {
         /// The file's directory.
         path: PathBuf,
@@ -113,9 +134,11 @@ pub enum Error {
         reason: String,
     },
     /// A write or a condition has an empty key.
+    #[error("the key is empty")]
     EmptyKey,
     /// A write exceeds [`MAX_WRITE_BYTES`](crate::MAX_WRITE_BYTES).
     #[non_exhaustive]
+    #[error("the write has {bytes} bytes, and the limit is {limit}; {ANY_SIZE}")]
     TooLarge {
         /// The encoded size of the write.
         bytes: usize,
@@ -124,6 +147,7 @@ pub enum Error {
     },
     /// A write has more than [`MAX_BATCH_OPERATIONS`](crate::MAX_BATCH_OPERATIONS) operations or conditions.
     #[non_exhaustive]
+    #[error("the write has {operations} operations or conditions, and the limit is {limit}; {ANY_SIZE}")]
     TooManyOperations {
         /// Their number.
         operations: usize,
@@ -132,12 +156,14 @@ pub enum Error {
     },
     /// An option or an argument is out of range.
     #[non_exhaustive]
+    #[error("{reason}")]
     InvalidArgument {
         /// Which one, and its valid range.
         reason: String,
     },
     /// A stored key or value does not have the type of its [`Table`](crate::Table). The store stays usable.
     #[non_exhaustive]
+    #[error("cannot decode the entry \"{}\": {reason}", .key.escape_ascii())]
     Decode {
         /// The store's key, with the table's name. [`Store::get`](crate::Store::get) and
         /// [`Store::delete`](crate::Store::delete) take it.
@@ -147,6 +173,9 @@ pub enum Error {
     },
     /// The table has recorded other types. Nothing was changed.
     #[non_exhaustive]
+    #[error(
+        "the table {table:?} has the types {recorded}, not {given}; use those, or migrate it with Store::migrate"
+    )]
     WrongType {
         /// The table's name.
         table: Box<str>,
@@ -156,20 +185,28 @@ pub enum Error {
         given: Box<str>,
     },
     /// Another write has changed what a [`Transaction`](crate::Transaction) has read. Run it again from its beginning.
+    #[error("the transaction conflicts with another write")]
     Conflict,
     /// The call would wait for an [exclusive transaction](crate::Store::begin_exclusive) that this thread owns. Commit
     /// or drop that first, or raise the [time limit](crate::Options::deadlock_timeout) if another thread continues it.
+    #[error(
+        "the call would wait for an exclusive transaction of this thread; commit or drop that transaction first, or \
+         raise Options::deadlock_timeout if another thread continues it"
+    )]
     WouldDeadlock,
     /// The lease has expired, was revoked, or never existed.
+    #[error("the lease does not exist")]
     LeaseNotFound,
     /// The history that the call needs has been compacted.
     #[non_exhaustive]
+    #[error("the required revision has been compacted; the oldest revision is {oldest}")]
     Compacted {
         /// The oldest revision that can be read.
         oldest: Revision,
     },
     /// The revision does not exist yet.
     #[non_exhaustive]
+    #[error("the required revision is in the future; the current revision is {current}")]
     FutureRevision {
         /// The newest revision that can be read.
         current: Revision,
@@ -177,26 +214,37 @@ pub enum Error {
     /// The revision belongs to writes that a [restore](crate::Store::restore) has lost. Whatever was derived from them is
     /// wrong, so read the store again.
     #[non_exhaustive]
+    #[error("the required revision was lost when the store was restored to revision {restored}")]
     LostRevision {
         /// The revision of the backup, which is the last that both histories share.
         restored: Revision,
     },
     /// The store's state forbids the write, as when the disk is too full for a deletion. Nothing was changed.
     #[non_exhaustive]
+    #[error("the write was rejected: {reason}")]
     Rejected {
         /// The cause, and the remedy if there is one.
         reason: String,
     },
     /// The store is closed.
+    #[error("the store is closed")]
     Closed,
     /// This process is the child of a `fork`, and the store is its parent's. Nothing was read or written.
     #[non_exhaustive]
+    #[error(
+        "the store in {path} was opened before this process was forked; use it only in the parent, or close it \
+         before the fork"
+    )]
     Forked {
         /// The directory.
         path: PathBuf,
     },
     /// A transaction, a view or a batch was used with a [`Keyspace`](crate::Keyspace) of another store.
     #[non_exhaustive]
+    #[error(
+        "the keyspace {keyspace:?} belongs to another store, in {path}; get it from this store with Store::keyspace \
+         or Store::table"
+    )]
     WrongStore {
         /// The keyspace's name.
         keyspace: String,
@@ -204,97 +252,6 @@ pub enum Error {
         path: PathBuf,
     },
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Locked { path, timeout } => {
-                write!(
-                    f,
-                    "data directory {} is in use by another process, or by a store, keyspace, loader, transaction, \
-                     view, iterator or watcher of this one",
-                    path.display()
-                )?;
-                if timeout.is_zero() {
-                    f.write_str("; set Options::lock_timeout to wait for it")
-                } else {
-                    write!(f, "; opening has waited for {timeout:?}, which Options::lock_timeout sets")
-                }
-            }
-            Self::NotFound { path } => write!(f, "there is no store in {}", path.display()),
-            Self::ReadOnly { path } => write!(f, "the store in {} was opened read-only", path.display()),
-            Self::InCluster { path, members } => write!(
-                f,
-                "data directory {path} belongs to a member of a cluster ({}): remove the other members first, or start graven \
-                 once with --force-new-cluster",
-                members.join(", "),
-                path = path.display()
-            ),
-            Self::Unusable { path, reason } => write!(f, "cannot open {}: {reason}", path.display()),
-            Self::Corrupt { path, reason } | Self::Io { path, reason, .. } => {
-                f.write_str(&with_path(path, reason))
-            }
-            Self::NoSpace { path } => {
-                write!(f, "no space left for {}: its disk is too full, or it has reached ulimit -f; {FREE_SPACE}", path.display())
-            }
-            Self::OutOfMemory { path, limit } => write!(
-                f,
-                "cannot open {} read-only: the changes in its log need more than {limit} bytes of memory; open it once \
-                 for writing",
-                path.display()
-            ),
-            Self::Unavailable { path, reason, .. } => {
-                write!(f, "cannot open a file in {}: {reason}", path.display())
-            }
-            Self::EmptyKey => f.write_str("the key is empty"),
-            Self::TooLarge { bytes, limit } => {
-                write!(f, "the write has {bytes} bytes, and the limit is {limit}; {ANY_SIZE}")
-            }
-            Self::TooManyOperations { operations, limit } => {
-                write!(f, "the write has {operations} operations or conditions, and the limit is {limit}; {ANY_SIZE}")
-            }
-            Self::InvalidArgument { reason } => write!(f, "{reason}"),
-            Self::Decode { key, reason } => {
-                write!(f, "cannot decode the entry \"{}\": {reason}", key.escape_ascii())
-            }
-            Self::WrongType { table, recorded, given } => write!(
-                f,
-                "the table {table:?} has the types {recorded}, not {given}; use those, or migrate it with \
-                 Store::migrate"
-            ),
-            Self::Conflict => f.write_str("the transaction conflicts with another write"),
-            Self::WouldDeadlock => f.write_str(
-                "the call would wait for an exclusive transaction of this thread; commit or drop that transaction first, \
-                 or raise Options::deadlock_timeout if another thread continues it",
-            ),
-            Self::LeaseNotFound => f.write_str("the lease does not exist"),
-            Self::Compacted { oldest } => {
-                write!(f, "the required revision has been compacted; the oldest revision is {oldest}")
-            }
-            Self::FutureRevision { current } => {
-                write!(f, "the required revision is in the future; the current revision is {current}")
-            }
-            Self::LostRevision { restored } => {
-                write!(f, "the required revision was lost when the store was restored to revision {restored}")
-            }
-            Self::Rejected { reason } => write!(f, "the write was rejected: {reason}"),
-            Self::Closed => f.write_str("the store is closed"),
-            Self::Forked { path } => write!(
-                f,
-                "the store in {} was opened before this process was forked; use it only in the parent, or close it before \
-                 the fork",
-                path.display()
-            ),
-            Self::WrongStore { keyspace, path } => write!(
-                f,
-                "the keyspace {keyspace:?} belongs to another store, in {}; get it from this store with Store::keyspace or Store::table",
-                path.display()
-            ),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl From<Error> for io::Error {
     fn from(error: Error) -> io::Error {
@@ -358,6 +315,15 @@ impl Error {
         let mut causes = std::iter::successors(Some(cause), |cause| cause.source());
         let kind = causes.find_map(|cause| cause.downcast_ref().map(io::Error::kind));
         Error::Io { path: path.into(), kind: kind.unwrap_or(io::ErrorKind::Other), reason: cause.to_string() }
+    }
+}
+
+/// What to do about a locked directory, after a wait with this time limit.
+fn lock_advice(timeout: &Duration) -> String {
+    if timeout.is_zero() {
+        "set Options::lock_timeout to wait for it".to_owned()
+    } else {
+        format!("opening has waited for {timeout:?}, which Options::lock_timeout sets")
     }
 }
 

@@ -11,9 +11,9 @@
 
 pub mod unsynced;
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fmt, io};
 
 use base::files;
 use engine::{OsFile, Store, SystemBucket};
@@ -24,76 +24,40 @@ use crate::compression::Compression;
 use crate::data_dir::{DataDir, DataDirError};
 
 /// Why the log and the database cannot be opened.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// A file operation failed.
+    #[error("cannot {action} {path}")]
     Io { action: &'static str, path: PathBuf, source: io::Error },
     /// The database cannot be opened.
+    #[error("cannot open {path}")]
     Database { path: PathBuf, source: engine::Error },
     /// The log cannot be opened.
+    #[error(transparent)]
     Log(entries::Error),
     /// The database and the log do not fit together.
+    #[error("{database} and {log}")]
     Mismatch { database: PathBuf, log: PathBuf, source: entries::Error },
     /// The data directory cannot be used.
-    DataDir(DataDirError),
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
     /// The database lacks restored data that the log does not have.
+    #[error(
+        "{database} is gone or ends at revision {revision}, but the member was restored up to revision {restored}, \
+         which is not in its log: restore it again, or put the database back"
+    )]
     DataLost { database: PathBuf, revision: i64, restored: i64 },
     /// The log is older than the restored database.
+    #[error(
+        "{database} was restored, but the log in {log} is from before: they do not belong together; move that log \
+         away, and restore again with the member's --wal-dir"
+    )]
     LogBeforeRestore { database: PathBuf, log: PathBuf },
     /// The database does not know the member that wrote the log.
+    #[error(
+        "{database} does not know member {member_id:x}, whose log is in {log}: they do not belong together"
+    )]
     ForeignDatabase { database: PathBuf, member_id: u64, log: PathBuf },
-}
-
-impl fmt::Display for StorageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io { action, path, .. } => write!(f, "cannot {action} {}", path.display()),
-            Self::Database { path, .. } => write!(f, "cannot open {}", path.display()),
-            Self::Log(error) => fmt::Display::fmt(error, f),
-            Self::Mismatch { database, log, .. } => {
-                write!(f, "{} and {}", database.display(), log.display())
-            }
-            Self::DataDir(error) => fmt::Display::fmt(error, f),
-            Self::DataLost { database, revision, restored } => write!(
-                f,
-                "{} is gone or ends at revision {revision}, but the member was restored up to revision {restored}, which is \
-                 not in its log: restore it again, or put the database back",
-                database.display()
-            ),
-            Self::LogBeforeRestore { database, log } => write!(
-                f,
-                "{} was restored, but the log in {} is from before: they do not belong together; move that log away, \
-                 and restore again with the member's --wal-dir",
-                database.display(),
-                log.display()
-            ),
-            Self::ForeignDatabase { database, member_id, log } => write!(
-                f,
-                "{} does not know member {member_id:x}, whose log is in {}: they do not belong together",
-                database.display(),
-                log.display()
-            ),
-        }
-    }
-}
-
-impl std::error::Error for StorageError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Io { source, .. } => Some(source),
-            Self::Database { source, .. } => Some(source),
-            Self::Mismatch { source, .. } => Some(source),
-            Self::Log(error) => error.source(),
-            Self::DataDir(error) => error.source(),
-            _ => None,
-        }
-    }
-}
-
-impl From<DataDirError> for StorageError {
-    fn from(error: DataDirError) -> StorageError {
-        StorageError::DataDir(error)
-    }
 }
 
 impl StorageError {

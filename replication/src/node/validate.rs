@@ -4,8 +4,6 @@
 //! is malicious. Such messages are dropped here, and the reason is returned. The checks use this member's current
 //! state, `LogView`.
 
-use std::fmt;
-
 use base::mutants::fault;
 use entries::{Entry, EntryKind, Membership, MembershipChange, Position};
 
@@ -15,63 +13,54 @@ use crate::transport::MessageKind::*;
 use crate::witness::is_witness;
 
 /// Why a message was dropped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum DropReason {
     /// The receiver is another member, or the sender is 0, a witness or this member.
+    #[error("wrong sender or receiver")]
     Address,
     /// The term is missing, too large, or set in a message that must have none.
+    #[error("bad term")]
     Term,
     /// An index is out of range.
+    #[error("bad index")]
     Index,
     /// The commit index is beyond this log: either this member or the sender has lost data.
+    #[error("commits entries beyond the end of this log")]
     CommitBeyondLog,
     /// Entries are out of order, have impossible terms, or cannot be decoded.
+    #[error("bad entries")]
     Entries,
     /// The state machine does not recognize a proposed request.
+    #[error("unknown request")]
     Unknown,
     /// The message acknowledges entries that this leader does not have.
+    #[error("acknowledges entries beyond the end of this log")]
     AckBeyondLog,
     /// Only a leader can handle the message.
+    #[error("meant for a leader")]
     NotLeader,
     /// The sender is not a member.
+    #[error("sender is not a member")]
     NotMember,
     /// The message does not apply to the node's current state.
+    #[error("unexpected in the current state")]
     OutOfPlace,
     /// The log has no space for the entries.
+    #[error("no space left for the log")]
     NoSpace,
     /// The log is corrupt, and accepts no entries until it has restarted.
+    #[error("the log is corrupt")]
     LogDamaged,
     /// Backpressure: too much data in memory waits to be stored or proposed.
+    #[error("too much data is pending in memory")]
     NoMemory,
     /// A snapshot's membership cannot be decoded, has no voter, or lacks this member.
+    #[error("bad membership")]
     Membership,
     /// Graven's extension of the message is malformed.
+    #[error("malformed hint")]
     Hint,
 }
-
-impl fmt::Display for DropReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Address => "wrong sender or receiver",
-            Self::Term => "bad term",
-            Self::Index => "bad index",
-            Self::CommitBeyondLog => "commits entries beyond the end of this log",
-            Self::Entries => "bad entries",
-            Self::Unknown => "unknown request",
-            Self::AckBeyondLog => "acknowledges entries beyond the end of this log",
-            Self::NotLeader => "meant for a leader",
-            Self::NotMember => "sender is not a member",
-            Self::OutOfPlace => "unexpected in the current state",
-            Self::NoSpace => "no space left for the log",
-            Self::LogDamaged => "the log is corrupt",
-            Self::NoMemory => "too much data is pending in memory",
-            Self::Membership => "bad membership",
-            Self::Hint => "malformed hint",
-        })
-    }
-}
-
-impl std::error::Error for DropReason {}
 
 impl DropReason {
     /// Whether this also happens in a healthy cluster, to messages delayed across a leader or membership change.

@@ -18,10 +18,10 @@ mod unsynced_file;
 #[expect(unsafe_code, reason = "the kernel reads buffers by address; each block has its safety argument")]
 mod uring;
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
-use std::{fmt, io};
 
 pub use buffer::AlignedBuffer;
 pub use directory::Directory;
@@ -207,7 +207,8 @@ pub trait AsyncWrite: Send {
 ///
 /// The process has no free descriptor, or has lost the permission to use an open store's directory. The call that
 /// failed has changed nothing, and may succeed later.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}: {}", .0, self.remedy())]
 pub struct Unavailable(Errno);
 
 impl Unavailable {
@@ -229,22 +230,17 @@ impl Unavailable {
     pub fn kind(self) -> io::ErrorKind {
         self.0.kind()
     }
-}
 
-impl fmt::Display for Unavailable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let remedy = match self.0 {
+    fn remedy(self) -> &'static str {
+        match self.0 {
             Errno::MFILE => {
                 "the process has no free file descriptor; close files, or raise its limit (ulimit -n)"
             }
             Errno::NFILE => "the system has no free file descriptor; close files, or raise its limit",
             _ => "the process has lost its access to the store's directory; make its user the owner of that",
-        };
-        write!(f, "{}: {remedy}", self.0)
+        }
     }
 }
-
-impl std::error::Error for Unavailable {}
 
 /// Continues short writes. A file system that fills up first accepts part of a write, and reports `ENOSPC` only for the
 /// rest.

@@ -23,8 +23,6 @@ pub(super) mod defragment;
 mod freed_bytes;
 pub(super) mod repack;
 
-use std::fmt;
-
 use base::mutants::fault;
 
 use super::{Contents, Revision, Store, StoreEvent};
@@ -40,24 +38,15 @@ use crate::mvcc::read::records;
 use crate::schema;
 
 /// Why a compaction is rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompactError {
     /// The revision is at or below the compact revision.
+    #[error("required revision has been compacted")]
     Compacted,
     /// The revision is above the current revision.
+    #[error("required revision is a future revision")]
     Future,
 }
-
-impl fmt::Display for CompactError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Compacted => "required revision has been compacted",
-            Self::Future => "required revision is a future revision",
-        })
-    }
-}
-
-impl std::error::Error for CompactError {}
 
 /// The result of one slice of compaction or repacking.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

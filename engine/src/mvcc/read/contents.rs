@@ -2,8 +2,6 @@
 //!
 //! A get prefetches its record in a repacked extent. Without that, gets of compressed JSON take 7 % more CPU time.
 
-use std::fmt;
-
 use bytes::Bytes;
 
 use super::data_bytes::Recent;
@@ -28,34 +26,21 @@ use crate::schema::{self, Bucket};
 use crate::short_bytes::is_equal;
 
 /// Why a revision can't be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RevisionError {
     /// The revision is below the compact revision.
+    #[error("required revision has been compacted (compact revision {compact_revision})")]
     Compacted {
         /// The oldest revision that can still be read.
         compact_revision: i64,
     },
     /// The revision is above the current revision.
+    #[error("required revision is a future revision (current revision {current_revision})")]
     Future {
         /// The newest revision that can be read.
         current_revision: i64,
     },
 }
-
-impl fmt::Display for RevisionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Compacted { compact_revision } => {
-                write!(f, "required revision has been compacted (compact revision {compact_revision})")
-            }
-            Self::Future { current_revision } => {
-                write!(f, "required revision is a future revision (current revision {current_revision})")
-            }
-        }
-    }
-}
-
-impl std::error::Error for RevisionError {}
 
 /// The contents of the store as a [`View`] or a running [`Write`](crate::mvcc::Write) sees them.
 ///

@@ -1,7 +1,5 @@
 //! Errors of apply: undecodable entries, and snapshots that cannot be installed.
 
-use std::fmt;
-
 use api::Rejection;
 use bytes::Bytes;
 use prost::Message;
@@ -13,30 +11,27 @@ pub(super) fn decode<M: Message + Default>(body: Bytes) -> Result<M, Failure> {
 }
 
 /// A committed entry that this member cannot apply.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("entry {index} of the log can't be applied: {why}; start the version that wrote it, or a newer one")]
 pub struct ApplyError {
     pub(super) index: u64,
     pub(super) why: ProposalDecodeError,
 }
 
-impl fmt::Display for ApplyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ApplyError { index, why } = self;
-        write!(
-            f,
-            "entry {index} of the log can't be applied: {why}; start the version that wrote it, or a newer one"
-        )
-    }
-}
-
-impl std::error::Error for ApplyError {}
-
 /// A snapshot that cannot replace this member's state.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum InstallError {
     /// The received database could not be made the member's own.
-    NotPersisted(std::io::Error),
+    #[error("the received database cannot be put in place")]
+    NotPersisted(#[source] std::io::Error),
     /// The snapshot is not ahead of this member, or its store is ahead of its own index.
+    #[error(
+        "the snapshot of index {at} has index {} and revision {}, where {} and {} are applied",
+        .received.0,
+        .received.1,
+        .own.0,
+        .own.1
+    )]
     Stale {
         /// The index of the snapshot.
         at: u64,
@@ -46,35 +41,6 @@ pub enum InstallError {
         received: (u64, i64),
     },
     /// The received database is corrupt.
-    Damaged(engine::Error),
-}
-
-impl fmt::Display for InstallError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotPersisted(_) => f.write_str("the received database cannot be put in place"),
-            Self::Stale { at, own: (own_index, own_revision), received: (index, revision) } => write!(
-                f,
-                "the snapshot of index {at} has index {index} and revision {revision}, where {own_index} and \
-                 {own_revision} are applied"
-            ),
-            Self::Damaged(error) => fmt::Display::fmt(error, f),
-        }
-    }
-}
-
-impl std::error::Error for InstallError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::NotPersisted(error) => Some(error),
-            Self::Damaged(error) => error.source(),
-            _ => None,
-        }
-    }
-}
-
-impl From<engine::Error> for InstallError {
-    fn from(error: engine::Error) -> InstallError {
-        InstallError::Damaged(error)
-    }
+    #[error(transparent)]
+    Damaged(#[from] engine::Error),
 }

@@ -41,8 +41,8 @@ mod writer;
 
 use std::borrow::Cow;
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::{fmt, io};
 
 pub use layout::{Layout, Sizes};
 pub use reader::cursor::{Cursor, Entry};
@@ -51,9 +51,10 @@ pub use stream::{BucketStream, StreamedBucket};
 pub use writer::Writer;
 
 /// A file that can't be read, or records that can't be written.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A read failed.
+    #[error("read at byte {offset}: {source}")]
     Read {
         /// The file offset.
         offset: u64,
@@ -61,10 +62,13 @@ pub enum Error {
         source: io::Error,
     },
     /// A write to the sink failed.
-    Write(io::Error),
+    #[error("write: {0}")]
+    Write(#[from] io::Error),
     /// Not a bbolt file, or both meta pages are unreadable.
+    #[error("not a bbolt database: {0}")]
     Foreign(String),
     /// A page is corrupt.
+    #[error("page {page} is corrupt: {reason}")]
     Damaged {
         /// The page's number.
         page: u64,
@@ -72,6 +76,7 @@ pub enum Error {
         reason: String,
     },
     /// A length is outside the format's limits.
+    #[error("{what} of {found} bytes; between {least} and {most} are possible")]
     Limit {
         /// The item that is too short or too long.
         what: &'static str,
@@ -83,38 +88,8 @@ pub enum Error {
         most: u64,
     },
     /// The records passed to the writer are inconsistent.
+    #[error("records to be written {0}")]
     Records(&'static str),
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Read { offset, source } => write!(f, "read at byte {offset}: {source}"),
-            Self::Write(error) => write!(f, "write: {error}"),
-            Self::Foreign(reason) => write!(f, "not a bbolt database: {reason}"),
-            Self::Damaged { page, reason } => write!(f, "page {page} is corrupt: {reason}"),
-            Self::Limit { what, found, least, most } => {
-                write!(f, "{what} of {found} bytes; between {least} and {most} are possible")
-            }
-            Self::Records(reason) => write!(f, "records to be written {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Read { source, .. } => Some(source),
-            Self::Write(error) => Some(error),
-            _ => None,
-        }
-    }
-}
-
-impl From<io::Error> for Error {
-    fn from(error: io::Error) -> Error {
-        Error::Write(error)
-    }
 }
 
 impl Error {

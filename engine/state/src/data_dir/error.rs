@@ -1,19 +1,21 @@
 //! The errors of a data directory.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fmt, io};
 
 use base::files::{LockError, MAX_FORMAT};
 
 /// Why a data directory cannot be used. The directory is unchanged.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     /// The path exists and is not a directory.
+    #[error("data directory {path} is not a directory")]
     NotADirectory {
         /// The path given.
         path: PathBuf,
     },
     /// Another process uses it.
+    #[error("data directory {path} is in use by another process (lock on {file} is held)")]
     Locked {
         /// The path given.
         path: PathBuf,
@@ -21,6 +23,11 @@ pub enum DataDirError {
         file: PathBuf,
     },
     /// It contains etcd's data.
+    #[error(
+        "data directory {path} holds {found}: it belongs to {owner}; take over what is in it with: gravenutl import \
+         --from {path} --data-dir NEW, or start with --adopt-etcd-data to convert it in place and go on as the same \
+         member, or choose another directory with --data-dir"
+    )]
     Foreign {
         /// The path given.
         path: PathBuf,
@@ -30,6 +37,7 @@ pub enum DataDirError {
         owner: &'static str,
     },
     /// The marker file is corrupt.
+    #[error("{file} is corrupt: {reason}")]
     DamagedMarker {
         /// The marker's path.
         file: PathBuf,
@@ -37,6 +45,7 @@ pub enum DataDirError {
         reason: String,
     },
     /// A newer Graven wrote it.
+    #[error("data directory {path} has format {found}; this version reads up to format {MAX_FORMAT}")]
     Newer {
         /// The path given.
         path: PathBuf,
@@ -44,6 +53,10 @@ pub enum DataDirError {
         found: u32,
     },
     /// The database exists, but its log does not.
+    #[error(
+        "{engine} is there, but {wal} holds no log: the member's state is incomplete; restore the log or start from \
+         an empty directory"
+    )]
     NoLog {
         /// The database file.
         engine: PathBuf,
@@ -51,6 +64,7 @@ pub enum DataDirError {
         wal: PathBuf,
     },
     /// A system call failed, or the files are not the complete state of a member.
+    #[error("cannot {action} {path}: {source}")]
     Io {
         /// The operation.
         action: &'static str,
@@ -59,55 +73,6 @@ pub enum DataDirError {
         /// The error.
         source: io::Error,
     },
-}
-
-impl fmt::Display for DataDirError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotADirectory { path } => {
-                write!(f, "data directory {} is not a directory", path.display())
-            }
-            Self::Locked { path, file } => write!(
-                f,
-                "data directory {} is in use by another process (lock on {} is held)",
-                path.display(),
-                file.display()
-            ),
-            Self::Foreign { path, found, owner } => write!(
-                f,
-                "data directory {path} holds {found}: it belongs to {owner}; take over what is in it with: gravenutl import \
-                 --from {path} --data-dir NEW, or start with --adopt-etcd-data to convert it in place and go on as the same \
-                 member, or choose another directory with --data-dir",
-                path = path.display()
-            ),
-            Self::DamagedMarker { file, reason } => {
-                write!(f, "{} is corrupt: {reason}", file.display())
-            }
-            Self::Newer { path, found } => write!(
-                f,
-                "data directory {} has format {found}; this version reads up to format {MAX_FORMAT}",
-                path.display()
-            ),
-            Self::NoLog { engine, wal } => write!(
-                f,
-                "{} is there, but {} holds no log: the member's state is incomplete; restore the log or start from an empty directory",
-                engine.display(),
-                wal.display()
-            ),
-            Self::Io { action, path, source } => {
-                write!(f, "cannot {action} {}: {source}", path.display())
-            }
-        }
-    }
-}
-
-impl std::error::Error for DataDirError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Io { source, .. } => Some(source),
-            _ => None,
-        }
-    }
 }
 
 /// For `map_err`.

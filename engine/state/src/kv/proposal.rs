@@ -4,7 +4,6 @@
 //! cannot skip an unknown request, because it would diverge from members that know it. So only the operations of
 //! `operation.rs` may enter the log.
 
-use std::fmt;
 use std::ops::Range;
 
 use api::Fields;
@@ -282,36 +281,24 @@ pub(super) fn take_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Propo
 }
 
 /// Why an entry cannot be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalDecodeError {
     /// It is not a protobuf message.
+    #[error("it holds no InternalRaftRequest")]
     Malformed,
     /// It has no request.
+    #[error("it asks for nothing")]
     Nothing,
     /// It comes from an etcd 3.5 with `--enable-v2`.
+    #[error("it changes keys of the v2 API, which Graven does not have")]
     V2Keys,
     /// It has an unknown field, usually from a newer version.
+    #[error("it asks for something that this version does not know (field {field} of InternalRaftRequest)")]
     Unknown {
         /// The first unknown field.
         field: u32,
     },
 }
-
-impl fmt::Display for ProposalDecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Malformed => f.write_str("it holds no InternalRaftRequest"),
-            Self::Nothing => f.write_str("it asks for nothing"),
-            Self::V2Keys => f.write_str("it changes keys of the v2 API, which Graven does not have"),
-            Self::Unknown { field } => write!(
-                f,
-                "it asks for something that this version does not know (field {field} of InternalRaftRequest)"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for ProposalDecodeError {}
 
 impl From<prost::DecodeError> for ProposalDecodeError {
     fn from(_: prost::DecodeError) -> ProposalDecodeError {

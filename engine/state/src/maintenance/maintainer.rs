@@ -11,9 +11,9 @@ mod report;
 mod step;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 
 use engine::{
     BackgroundWriter, CheckpointPolicy, DefragmentFinished, Goal, HeldView, Reader, Schedules, Store,
@@ -334,27 +334,18 @@ impl Maintainer {
 }
 
 /// Why a defragmentation has left deleted data in the member's files.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ErasureFailure {
     /// The disk of the database is too full.
+    #[error(
+        "deleted data remains in the database, whose disk is too full to rewrite it; free space on the disk, and \
+         defragment again"
+    )]
     Database,
     /// With the log's reason.
+    #[error("deleted data remains in the log ({0}); free space on the disk, and defragment again")]
     Log(String),
 }
-
-impl fmt::Display for ErasureFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Database => {
-                f.write_str("deleted data remains in the database, whose disk is too full to rewrite it")
-            }
-            Self::Log(reason) => write!(f, "deleted data remains in the log ({reason})"),
-        }?;
-        f.write_str("; free space on the disk, and defragment again")
-    }
-}
-
-impl std::error::Error for ErasureFailure {}
 
 /// The order of an erasure: the engine erases the database, and then the owner of the log erases that.
 ///

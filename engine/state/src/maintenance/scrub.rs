@@ -65,9 +65,11 @@ pub struct ScrubParts {
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Why a slice could not be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(super) enum ScrubError {
+    #[error(transparent)]
     Engine(engine::Error),
+    #[error(transparent)]
     Log(wal::Error),
 }
 
@@ -78,15 +80,6 @@ impl ScrubError {
             ScrubError::Engine(engine::Error::Io { source, .. })
             | ScrubError::Log(wal::Error::Io { source, .. }) => is_media_error(source),
             ScrubError::Engine(_) | ScrubError::Log(_) => true,
-        }
-    }
-}
-
-impl std::fmt::Display for ScrubError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            ScrubError::Engine(error) => error.fmt(f),
-            ScrubError::Log(error) => error.fmt(f),
         }
     }
 }

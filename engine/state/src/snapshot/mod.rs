@@ -24,7 +24,6 @@ mod secrets;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fmt;
 
 use engine::{SystemBucket, View};
 use sha2::{Digest as _, Sha256};
@@ -60,69 +59,26 @@ pub const CONF_STATE_KEY: &[u8] = b"confState";
 pub const DOWNGRADE_KEY: &[u8] = b"downgrade";
 
 /// A snapshot can't be saved or restored.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The store failed.
-    Store(engine::Error),
+    #[error(transparent)]
+    Store(#[from] engine::Error),
     /// The snapshot file can't be read or written.
-    File(bolt::Error),
+    #[error(transparent)]
+    File(#[from] bolt::Error),
     /// A write to the sink or the spool file failed.
-    Write(std::io::Error),
+    #[error(transparent)]
+    Write(#[from] std::io::Error),
     /// Creating the new member's log failed.
-    Log(entries::Error),
+    #[error(transparent)]
+    Log(#[from] entries::Error),
     /// The target directory or revision is unusable.
+    #[error("{0}")]
     Target(String),
     /// A valid bbolt file, but not an etcd snapshot.
+    #[error("not a snapshot of etcd's: {0}")]
     Foreign(String),
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Store(error) => fmt::Display::fmt(error, f),
-            Self::File(error) => fmt::Display::fmt(error, f),
-            Self::Write(error) => fmt::Display::fmt(error, f),
-            Self::Log(error) => fmt::Display::fmt(error, f),
-            Self::Target(reason) => write!(f, "{reason}"),
-            Self::Foreign(reason) => write!(f, "not a snapshot of etcd's: {reason}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Store(error) => error.source(),
-            Self::File(error) => error.source(),
-            Self::Write(error) => error.source(),
-            Self::Log(error) => error.source(),
-            _ => None,
-        }
-    }
-}
-
-impl From<engine::Error> for Error {
-    fn from(error: engine::Error) -> Error {
-        Error::Store(error)
-    }
-}
-
-impl From<bolt::Error> for Error {
-    fn from(error: bolt::Error) -> Error {
-        Error::File(error)
-    }
-}
-
-impl From<std::io::Error> for Error {
-    fn from(error: std::io::Error) -> Error {
-        Error::Write(error)
-    }
-}
-
-impl From<entries::Error> for Error {
-    fn from(error: entries::Error) -> Error {
-        Error::Log(error)
-    }
 }
 
 /// An error shows this much of a key.

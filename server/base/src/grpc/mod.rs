@@ -5,7 +5,6 @@ pub mod framing;
 pub mod header;
 
 use std::borrow::Cow;
-use std::fmt;
 
 pub use errors::*;
 
@@ -57,7 +56,8 @@ codes! {
 }
 
 /// The final status of a call. `Code::Ok` with an empty message is success.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("rpc error: code = {} desc = {message}", .code.name())]
 pub struct Status {
     /// The code.
     pub code: Code,
@@ -95,11 +95,3 @@ impl Status {
         Status::new(Code::Unimplemented, format!("unknown method {method} for service {service}"))
     }
 }
-
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "rpc error: code = {} desc = {}", self.code.name(), self.message)
-    }
-}
-
-impl std::error::Error for Status {}

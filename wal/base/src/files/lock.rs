@@ -1,6 +1,5 @@
 //! The exclusive locks of a process that writes to a data directory, and the creation of the marker that has one.
 
-use std::fmt;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -11,11 +10,13 @@ use crate::files::durable::rename_synced_on;
 use crate::files::{Disk, FORMAT, FORMAT_AT, OsDisk, WITNESS_FORMATS, is_witness_format};
 
 /// A file could not be locked.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum LockError {
     /// Another process has the lock on this file.
+    #[error("{0} is locked by another process")]
     Held(PathBuf),
     /// A system call failed.
+    #[error("cannot {action} {path}: {source}")]
     Io {
         /// The operation.
         action: &'static str,
@@ -24,26 +25,6 @@ pub enum LockError {
         /// The error.
         source: io::Error,
     },
-}
-
-impl fmt::Display for LockError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Held(path) => write!(f, "{path} is locked by another process", path = path.display()),
-            Self::Io { action, path, source } => {
-                write!(f, "cannot {action} {path}: {source}", path = path.display())
-            }
-        }
-    }
-}
-
-impl std::error::Error for LockError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Io { source, .. } => Some(source),
-            _ => None,
-        }
-    }
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LockError {

@@ -10,7 +10,6 @@ mod lock;
 mod optional_calls;
 mod temporary;
 
-use std::fmt;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -157,41 +156,17 @@ fn marker_text(format: u32) -> String {
 }
 
 /// Why a directory's marker is rejected.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum MarkerError {
     /// Reading it failed.
-    Io(io::Error),
+    #[error(transparent)]
+    Io(#[from] io::Error),
     /// It is corrupt.
+    #[error("{0}")]
     Damaged(&'static str),
     /// A newer Graven wrote it.
+    #[error("the directory has format {0}; this release reads up to {MAX_FORMAT}")]
     Newer(u32),
-}
-
-impl fmt::Display for MarkerError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => fmt::Display::fmt(error, f),
-            Self::Damaged(reason) => write!(f, "{reason}"),
-            Self::Newer(found) => {
-                write!(f, "the directory has format {found}; this release reads up to {MAX_FORMAT}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for MarkerError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Io(error) => error.source(),
-            _ => None,
-        }
-    }
-}
-
-impl From<io::Error> for MarkerError {
-    fn from(error: io::Error) -> MarkerError {
-        MarkerError::Io(error)
-    }
 }
 
 /// Reads a marker, and checks that this release supports the directory's format.

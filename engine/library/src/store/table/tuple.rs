@@ -19,8 +19,6 @@
 //!
 //! The decoder accepts only what the encoder writes. Otherwise a scan could return a key that a lookup does not find.
 
-use std::fmt;
-
 use super::value::ValueError;
 
 const TERMINATOR: u8 = 0x00;
@@ -390,44 +388,25 @@ impl<'a> Decoder<'a> {
 }
 
 /// Why bytes are not the encoding of a key.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Malformed {
+    #[error("it ends too early")]
     TooShort,
+    #[error("it continues after its last element")]
     TooLong,
+    #[error("it has more than {MAX_DEPTH} levels of nested tuples")]
     TooDeep,
-    WrongType {
-        expected: &'static str,
-        code: u8,
-    },
+    #[error("expected {expected}, but found the type code {code:#04x}")]
+    WrongType { expected: &'static str, code: u8 },
+    #[error("an integer is out of range")]
     OutOfRange,
+    #[error("an integer is not in its canonical form")]
     NotCanonical,
+    #[error("a string is not UTF-8")]
     NotUtf8,
-    WrongLength {
-        expected: usize,
-        found: usize,
-    },
+    #[error("expected {expected} bytes, but found {found}")]
+    WrongLength { expected: usize, found: usize },
     /// By the conversion to a program's own type.
+    #[error("{0}")]
     Rejected(ValueError),
 }
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooShort => f.write_str("it ends too early"),
-            Self::TooLong => f.write_str("it continues after its last element"),
-            Self::TooDeep => write!(f, "it has more than {MAX_DEPTH} levels of nested tuples"),
-            Self::WrongType { expected, code } => {
-                write!(f, "expected {expected}, but found the type code {code:#04x}")
-            }
-            Self::OutOfRange => f.write_str("an integer is out of range"),
-            Self::NotCanonical => f.write_str("an integer is not in its canonical form"),
-            Self::NotUtf8 => f.write_str("a string is not UTF-8"),
-            Self::WrongLength { expected, found } => {
-                write!(f, "expected {expected} bytes, but found {found}")
-            }
-            Self::Rejected(cause) => cause.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for Malformed {}

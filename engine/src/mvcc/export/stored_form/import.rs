@@ -10,7 +10,6 @@
 //!
 //! Checking every head against its record would read the history in random order.
 
-use std::fmt;
 use std::io::{self, Read};
 
 use super::{
@@ -36,46 +35,17 @@ use crate::schema::{self, Bucket};
 const MAX_SAMPLED_KEYS: usize = 1024;
 
 /// A store cannot be built from a stream. It must then be discarded.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// The stream broke off.
-    Read(io::Error),
+    #[error("cannot read the copy of the database: {0}")]
+    Read(#[from] io::Error),
     /// The stream is not a valid copy of a store.
+    #[error("the copy of the database is invalid: {0}")]
     Invalid(String),
     /// The new store failed, or the entries contradict each other.
-    Store(Error),
-}
-
-impl fmt::Display for ImportError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Read(error) => write!(f, "cannot read the copy of the database: {error}"),
-            Self::Invalid(reason) => write!(f, "the copy of the database is invalid: {reason}"),
-            Self::Store(error) => fmt::Display::fmt(error, f),
-        }
-    }
-}
-
-impl std::error::Error for ImportError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Read(error) => Some(error),
-            Self::Store(error) => error.source(),
-            _ => None,
-        }
-    }
-}
-
-impl From<io::Error> for ImportError {
-    fn from(error: io::Error) -> ImportError {
-        ImportError::Read(error)
-    }
-}
-
-impl From<Error> for ImportError {
-    fn from(error: Error) -> ImportError {
-        ImportError::Store(error)
-    }
+    #[error(transparent)]
+    Store(#[from] Error),
 }
 
 fn invalid<T>(reason: impl Into<String>) -> Result<T, ImportError> {
