@@ -1,4 +1,6 @@
 //! Translates a command line of etcd's `benchmark` into that of `graven-bench`. Other command lines stay as they are.
+//!
+//! A command line is recognized by its spelling, and the defaults of `benchmark` differ from those here.
 
 use std::ffi::OsString;
 
@@ -163,8 +165,6 @@ fn number<T: std::str::FromStr>(flag: &str, value: &str) -> Result<T> {
 fn invalid(flag: &str, value: &str, expected: &str) -> Error {
     Error::Usage(format!("invalid value {value:?} for {flag}: give {expected}"))
 }
-
-// Recognizes a command line that was written for etcd's `benchmark`, whose defaults differ from those here.
 
 /// The flags that only `benchmark` spells this way.
 const ONLY_THERE: &str = "--auto-sync-interval --conns --consistency --dial-timeout --events --key-space-size --precise \

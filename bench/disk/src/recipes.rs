@@ -2,6 +2,8 @@
 //!
 //! Like fio, a recipe allocates the whole file with `fallocate` and writes it sequentially, with one fdatasync after
 //! each write. The percentiles cover only the fdatasync. There is one writer and no other load; later phases add those.
+//!
+//! The results are shown as a table and as an HTML section.
 
 use std::fs::File;
 use std::io::Write;
@@ -126,8 +128,6 @@ fn run_recipe(recipe: Recipe, dir: &Path, time_limit: Duration, stop: &Stop) -> 
     let (name, by) = (name.to_owned(), by.to_owned());
     Ok(Row { name, by, bytes, total_bytes, bound_us: BOUND_US, complete, seconds, sync })
 }
-
-// Renders the results of the `recipes` phase as a table and as an HTML section.
 
 fn rows(recipes: &Recipes) -> Table {
     let mut table = Table::labeled(1, ["recipe", "syncs", "p50", "p99", "p99.9", "longest", "bound"])

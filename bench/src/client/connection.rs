@@ -9,8 +9,9 @@ use net::http2::frame::{self, DEFAULT_WINDOW, MAX_STREAM_ID, code, flag, kind, s
 use net::http2::hpack;
 use net::http2::hpack::{Decoder, Encoder};
 
-use super::events::{Events, reset_name};
-use super::receive::KnownBlocks;
+use super::events::Events;
+use super::failure::reset_name;
+use super::known_blocks::KnownBlocks;
 use super::stream::{self, CallKind, Stream};
 use super::{Failure, Method};
 

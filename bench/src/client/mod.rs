@@ -29,6 +29,8 @@
 
 mod connection;
 mod events;
+mod failure;
+mod known_blocks;
 mod login;
 mod receive;
 mod socket;
@@ -47,13 +49,14 @@ use rustix::event::{PollFd, PollFlags, Timespec, epoll, poll};
 use rustix::io::Errno;
 
 use self::connection::{CloseReason, Connection, RequestHeaders};
-pub(crate) use self::events::{Event, Events, Failure, Outcome, is_token_rejection};
+pub(crate) use self::events::{Event, Events, Outcome};
 pub(crate) use self::login::{call_unary, call_within, find_leader, identify_cluster, log_in};
 use self::socket::{Sent, Socket};
 use self::stream::CallKind;
 use self::target::CONNECT_TIMEOUT;
 pub(crate) use self::target::{Credentials, Endpoint, Servers, Target, tls_config};
 use crate::error::{Error, Result};
+pub(crate) use failure::{Failure, is_token_rejection};
 
 const READ_BYTES: usize = 64 << 10;
 /// How far epoll may overshoot its timeout.

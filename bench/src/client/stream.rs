@@ -1,7 +1,8 @@
 //! The state of one call: its unsent request data and its received response data.
 
 use super::Method;
-use super::events::{EventRecorder, Failure};
+use super::events::EventRecorder;
+use super::failure::Failure;
 
 /// The length of the gRPC message prefix: a compression flag and the message length.
 pub(super) const PREFIX: usize = 5;

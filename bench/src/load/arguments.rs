@@ -6,12 +6,13 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, FromArgMatches};
 use server_base::prefix;
 
+use super::distributions::Distribution;
 use super::embedded::EngineArguments;
 use super::job::ReadOptions;
 use super::job::values::ValueSizes;
-use super::keys::{Distribution, KeyFormat};
+use super::keys::KeyFormat;
+use super::part::{Part, parse_time};
 use super::plan::{Kind, usage};
-use super::schedule::{Part, parse_time};
 use crate::client::Servers;
 use crate::error::{Error, Result};
 use crate::measure::{self, parse_duration, parse_duration_or_zero};

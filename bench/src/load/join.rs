@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::document::{Count, Document, Ending, Settings};
 use super::limit::Limit;
-use super::schedule::Part;
+use super::part::Part;
 use super::stats;
 use crate::error::{Error, Result};
 use crate::measure::units;

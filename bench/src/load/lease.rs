@@ -8,6 +8,8 @@
 //! response. A later one is only a failure, because the load generator was late.
 //!
 //! All granted leases are revoked at the end, also after Ctrl-C.
+//!
+//! The remaining leases are revoked after the load.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime};
@@ -360,8 +362,6 @@ fn first_id(thread: usize) -> i64 {
     let scattered = nanos.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 10;
     ((thread as u64) << 54 | scattered).cast_signed()
 }
-
-// Revokes the remaining leases after the load.
 
 /// The limit on the whole cleanup.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -16,6 +16,7 @@
 //! table and the HTML page are rendered.
 
 mod arguments;
+mod distributions;
 mod document;
 mod driver;
 pub(crate) mod embedded;
@@ -28,6 +29,7 @@ mod limit;
 mod login;
 mod manifests;
 mod other_keys;
+mod part;
 mod plan;
 mod replay;
 mod run;
@@ -47,11 +49,12 @@ pub(crate) use arguments::{
     Load, LoadArguments, MixedArguments, NoArguments, RangeArguments, TxnArguments, TxnMixedArguments,
     range_options, rate,
 };
+pub(crate) use distributions::{Distribution, Lengths};
 pub(crate) use document::{Count, Document, Ending, KIND, Results, Server};
 pub(crate) use job::ReadOptions;
 pub(crate) use job::values::ValueSizes;
 pub(crate) use join::join;
-pub(crate) use keys::{Distribution, KeyFormat, Keys, Lengths};
+pub(crate) use keys::{KeyFormat, Keys};
 pub(crate) use kubernetes::Cluster;
 pub use kubernetes::control_plane_writes;
 pub(crate) use lease::LeaseLoad;

@@ -2,6 +2,9 @@
 //!
 //! The changes of one key are written in their order, one at a time. A change whose key is busy is deferred, and its
 //! client takes the next one. So a latency is that of the server, and all clients stay busy.
+//!
+//! Each copy has its own prefix and its own permutation of the letters, so that a server that compresses gains nothing
+//! from earlier copies. Copy 0 keeps the recorded text.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -272,9 +275,6 @@ impl Scenario for Replay {
         log.stats.count(LIVE_BYTES, self.live_bytes);
     }
 }
-
-// The copies of a recording. Each has its own prefix and its own permutation of the letters, so that a server that
-// compresses gains nothing from earlier copies. Copy 0 keeps the recorded text.
 
 /// Recorded keys with this prefix go below [`SECRETS`] in all copies, so that one prefix selects them all.
 const RECORDED_SECRETS: &[u8] = b"/registry/secrets/";

@@ -1,4 +1,4 @@
-//! Shows the results of a load, as an HTML page and in the terminal.
+//! Shows the results of a load, as an HTML page and in the terminal. Both share most of their text.
 
 use super::document::{Count, Document, Ending, Results, Settings, Verified};
 use super::plan::Kind;
@@ -177,8 +177,6 @@ fn failures(document: &Document) -> Option<Section> {
     let note = Block::Note(Tone::Warn, "The latencies exclude failed requests.".to_owned());
     Some(Section::new("failures", "Failures").with(note).with(table))
 }
-
-// The text for the terminal, of which the page has most too.
 
 /// A table with one row per kind of request and one column per percentile.
 fn latency_table(results: &Results) -> Table {

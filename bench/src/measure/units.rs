@@ -1,4 +1,6 @@
 //! Numbers with units: parsed from the command line, and formatted with three significant digits.
+//!
+//! Durations are parsed in Go's notation, as in etcd's flags: `300us`, `10ms`, `1m30s`.
 
 use std::time::Duration;
 
@@ -78,8 +80,6 @@ pub fn counted(count: usize, what: &str) -> String {
 pub(crate) fn counted_plain(count: u64, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
-
-// Durations on the command line, in Go's notation as in etcd's flags: `300us`, `10ms`, `1m30s`.
 
 /// One week.
 const MAX_DURATION: Duration = Duration::from_secs(7 * 24 * 3600);

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock, statvfs};
 
+use super::panic_cleanup::{PanicCleanup, remove_with_retries};
 use super::progress::note;
 use crate::error::{Error, Result};
 use crate::measure::public_text::{printable, public_path};
-use crate::measure::stop::{PanicCleanup, remove_with_retries};
 use crate::measure::storage::Storage;
 
 /// Marks a work directory as ours. Its user holds a lock on this file.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::plan::{Plan, Resources};
 use crate::measure::units::{bytes, number};
 use crate::measure::{DirectIo, Error, Progress, Result, SpaceNeed, Storage, check_outputs, note};
 use crate::runner::counters::{Counters, memory_bytes};
@@ -11,7 +12,7 @@ use crate::ssd::report::{DeviceLoad, Ending, Load, MIN_RELIABLE_SECONDS, Report,
 use crate::ssd::session::Session;
 use crate::ssd::stores::{Readers, Stores};
 use crate::ssd::test_files::TestFiles;
-use crate::ssd::{Arguments, Plan, Resources, ceilings};
+use crate::ssd::{Arguments, ceilings};
 
 /// The share of the run's time at which the last size ends. The sizes get at least the second share together, even if
 /// earlier stages have taken too long.

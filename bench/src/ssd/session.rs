@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use super::plan::Plan;
 use crate::load::job::values::scramble;
 use crate::runner::counters::{Counters, ratio};
 use crate::runner::limit::{Ceilings, Evidence, Finding, Limit, Traffic, Work};
 use crate::runner::series::{Fall, Trend};
 use crate::runner::{GuardedRunner, Measured, Schedule};
-use crate::ssd::Plan;
 use crate::ssd::report::{Load, Row};
 
 /// A ceiling holds for a row that exceeds it by no more than this.

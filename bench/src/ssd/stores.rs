@@ -11,9 +11,9 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use rustix::fs::{Advice, fadvise};
 
+use super::plan::{EMPTY_STORE_BYTES, KEY_BYTES, MAX_BATCH_BYTES, Plan, Shape, record_bytes};
 use super::report::{Aged, DeviceLoad, Load, Row};
 use super::session::Session;
-use super::{EMPTY_STORE_BYTES, KEY_BYTES, MAX_BATCH_BYTES, Plan, Shape, record_bytes};
 use crate::load::embedded::file_bytes;
 use crate::load::job::store::{StoreCaller, failed, wrong_data};
 use crate::load::job::{Action, Job, TRACKED_KEYS};
@@ -387,7 +387,7 @@ fn evict(dir: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::runner::GuardedRunner;
-    use crate::ssd::tests::plan;
+    use crate::ssd::plan::tests::plan;
 
     #[test]
     fn reads_beside_writes_end_when_their_part_of_the_budget_is_spent() {

@@ -1,6 +1,7 @@
 //! The command line of both binaries: the parsing rules and help layout of Go's pflag and cobra, and exit codes.
 
 pub(crate) mod backup_flags;
+pub(crate) mod clap_tree;
 pub(crate) mod completion;
 pub(crate) mod help;
 mod output;

@@ -9,6 +9,7 @@ mod client;
 mod commands;
 mod concurrent;
 mod dial;
+mod learner_metadata;
 mod password;
 mod print;
 mod range;
@@ -33,5 +34,5 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// The commands and flags, for man pages and completions.
 pub fn definition() -> clap::Command {
-    crate::cli::completion::clap_definition("gravenctl", &commands::ROOT)
+    crate::cli::clap_tree::clap_definition("gravenctl", &commands::ROOT)
 }

@@ -1,4 +1,8 @@
 //! Takes the file locks that a running member holds, with a timeout.
+//!
+//! For a single file, it takes the locks of the member that the file belongs to. A running member overwrites free pages
+//! and recycles segments, so its sound files would look corrupt to a reader. It locks its directories, and not these
+//! files.
 
 use std::fs::{self, File};
 use std::io;
@@ -116,11 +120,6 @@ fn lock_holder(file: &File) -> Option<String> {
     let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     Some(format!("process {pid} ({})", name.trim_end()))
 }
-
-// Finds the member that a single file belongs to, and takes its locks.
-//
-// A running member overwrites free pages and recycles segments, so its sound files would look corrupt to a reader. It
-// locks its directories, and not these files.
 
 /// If `path` is a member's database or segment, returns the locks that keep members from starting on it. Does not
 /// validate the marker, because a corrupt directory is a reason to read its files.

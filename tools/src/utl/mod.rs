@@ -34,5 +34,5 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// The commands and flags, for man pages and completions.
 pub fn definition() -> clap::Command {
-    crate::cli::completion::clap_definition("gravenutl", &commands::ROOT)
+    crate::cli::clap_tree::clap_definition("gravenutl", &commands::ROOT)
 }

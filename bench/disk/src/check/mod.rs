@@ -4,10 +4,14 @@
 //! writes its own. The times of all writes become a small [`summary`], which [`crate::verdict`] judges.
 //! [`find_nodes`] runs such turns for several node counts.
 
+mod files;
 mod find_nodes;
 mod load;
+mod node_counts;
+mod slow_periods;
 mod summary;
 mod turns;
+mod write_slots;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -129,7 +133,7 @@ fn measure(
     measurement.free_bytes = free_bytes;
     stalls.add_to(&mut measurement);
     let gaps = stalls.gaps(&measurement);
-    summary::add_other_calls(&mut measurement, &gaps);
+    slow_periods::add_other_calls(&mut measurement, &gaps);
     let verdict = verdict::conclude(&measurement, target.program(), document, &Thresholds::default());
     document.check = Some(measurement);
     Ok(verdict)

@@ -16,8 +16,10 @@ use bench::measure::{Arrivals, BLOCK, Error, PauseMonitor, Result, Stop, Storage
 use bench::runner::Runner;
 use wal::{MAX_WRITES_IN_FLIGHT, Method, WriteDepth};
 
-use super::load::{COMMIT_INTERVAL, Clock, Files, SEGMENT_BYTES, WriteSlots};
+use super::files::{Files, SEGMENT_BYTES};
+use super::load::{COMMIT_INTERVAL, Clock};
 use super::summary::{Burst, Span, Turn, has_credit_ended, summarize};
+use super::write_slots::WriteSlots;
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
 use crate::honesty::Plausibility;

@@ -3,6 +3,7 @@
 //! A figure is marked as the best in its row only if all were measured alike, and it leads by more than their noise.
 //! Reports that have nothing in common, such as a quick and a full run, are rejected; other differences get a warning.
 
+mod disk_rows;
 mod disks;
 mod drives;
 mod endurance;

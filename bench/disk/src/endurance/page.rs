@@ -85,7 +85,10 @@ fn reads(endurance: &Endurance) -> Section {
     };
     let lines = vec![line("p50", |latency| latency.p50_us), line("p99", |latency| latency.p99_us)];
     section
-        .with(Figure::new(super::READS_TITLE, Lines::of_latencies("MiB/s of random overwrites", lines)))
+        .with(Figure::new(
+            super::sentences::READS_TITLE,
+            Lines::of_latencies("MiB/s of random overwrites", lines),
+        ))
         .with(percentiles("beside", endurance.reads.iter().map(|at| (at.writes_text(), at.latency))))
 }
 

@@ -3,6 +3,7 @@
 //! The loads are either durable writes, or a fill and random `overwrites`.
 //! Both run in a `session`, which has the budget. Its `writers` write to test files and leave a [`Recording`].
 
+mod budget;
 mod overwrites;
 mod session;
 mod writers;
@@ -22,7 +23,7 @@ use crate::phase::{Target, Thresholds};
 use crate::report::Outputs;
 use crate::stall_monitor::StallMonitor;
 use crate::{Outcome, verdict};
-use session::SYNCS_SPACE_BYTES;
+use budget::SYNCS_SPACE_BYTES;
 use session::{AFTER_VERDICT, REST_SYNC_SECONDS, Session, unless_interrupted};
 use writers::{Files, Recording, Writers};
 

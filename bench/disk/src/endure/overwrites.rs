@@ -11,7 +11,7 @@ use bench::runner::Runner;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
-use super::session::min_steady_bytes;
+use super::budget::min_steady_bytes;
 use super::session::{AFTER_VERDICT, Session, unless_interrupted, update_free_space};
 use super::writers::{Files, Recording, Writers};
 use crate::document::Measurement;

@@ -7,7 +7,8 @@ use std::path::Path;
 use bench::measure::{DirLocation, Root, Stop};
 use tempfile::TempDir;
 
-use super::{Environment, Fact, Level, guess, probe_facts, read_facts};
+use super::experiments::{guess, probe_facts};
+use super::{Environment, Fact, Level, read_facts};
 
 impl Environment {
     fn fact(&self, name: &str) -> Option<&Fact> {

@@ -17,21 +17,23 @@
 //! normal disk on a noisy machine has no finding in ten runs.
 
 mod detectors;
+mod episodes;
+mod pattern;
+mod show;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
-use bench::measure::report::{Block, Figure, HeatMap, Line, Lines, Section, Span};
-use bench::measure::units::{micros, percent, rounded};
-use bench::measure::{Latencies, PauseMonitor, Pauses, Progress, Result, Timeline, Tone};
+use bench::measure::report::Span;
+use bench::measure::units::rounded;
+use bench::measure::{Latencies, PauseMonitor, Pauses, Progress, Result, Timeline};
 use serde::{Deserialize, Serialize};
 
 use crate::commit::{Interference, Knee, Load, Second, SlowWrite, TestLog, load_cost, rate_below};
 use crate::neighbors::Neighbors;
 use crate::phase::{Context, Cost, Settings};
-use crate::terminal::capitalize;
-use detectors::MIN_SECONDS;
+pub(crate) use show::{section, table};
 
 /// An anomaly of the disk. `at` is in seconds since the start of the run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -86,18 +88,18 @@ pub(crate) fn findings(seconds: &[Second], long: &[SlowWrite]) -> Vec<Finding> {
         Some(Finding::Fall { at, .. }) => (*at, None),
         _ => (u32::MAX, detectors::drift(&usable)),
     };
-    let episodes = detectors::episodes(seconds, long, baseline, slow_from);
-    let periodic = detectors::find_period(&episodes, seconds);
+    let episodes = episodes::episodes(seconds, long, baseline, slow_from);
+    let periodic = pattern::find_period(&episodes, seconds);
     found.extend(fall);
     found.extend(periodic.iter().map(|periodic| periodic.finding()));
     let isolated =
         episodes.iter().filter(|one| !periodic.as_ref().is_some_and(|periodic| periodic.explains(one)));
-    found.extend(detectors::isolated(isolated, baseline));
+    found.extend(episodes::isolated(isolated, baseline));
     // Do not blame a neighbor for tails that a slowdown or a stall explains.
     let before: Vec<&Second> = usable
         .iter()
         .copied()
-        .filter(|second| second.at < slow_from && !detectors::touches(&episodes, second.at))
+        .filter(|second| second.at < slow_from && !episodes::touches(&episodes, second.at))
         .collect();
     found.extend(detectors::neighbor(&before));
     found.extend(drift);
@@ -290,101 +292,4 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
         pauses,
         neighbors: neighbors.finish(),
     })
-}
-
-// Renders the results of the `time` phase as text and as an HTML section.
-
-pub(crate) fn table(time: &OverTime) -> String {
-    let (rate, seconds) = (rounded(time.rate), time.steady.len());
-    let [p50, p99, p999, max] = time.steady.total().texts([0.5, 0.99, 0.999, 1.0]);
-    let mut text = format!(
-        "Over time: {rate} records/s for {seconds} s, p50 {p50}, p99 {p99}, p99.9 {p999}, max {max}\n"
-    );
-    for line in finding_lines(time).into_iter().chain(conditions(time)) {
-        text += &format!("  {line}\n");
-    }
-    text
-}
-
-fn finding_lines(time: &OverTime) -> Vec<String> {
-    if time.findings.is_empty() {
-        let nothing = "nothing found: no lasting slowdown, no stalls, no noisy neighbor, no drift";
-        return vec![reservation(time).unwrap_or(nothing).to_owned()];
-    }
-    time.findings.iter().map(Finding::text).collect()
-}
-
-/// Why a run without findings does not show that the disk is stable.
-fn reservation(time: &OverTime) -> Option<&'static str> {
-    let left_out = time.unreliable(Interference::CpuMissing) + time.unreliable(Interference::OthersWrote);
-    if !time.neighbors.is_empty() {
-        Some("the disk is shared, so its latency depends on other processes")
-    } else if left_out > 0.1
-        || time.seconds.iter().filter(|second| second.doubt.is_none()).count() < MIN_SECONDS
-    {
-        Some("too few seconds count to rule out a slowdown, stalls or a neighbor")
-    } else {
-        None
-    }
-}
-
-/// Describes how other activity on the machine affected the measurement.
-fn conditions(time: &OverTime) -> Vec<String> {
-    let reasons = [
-        (Interference::CpuMissing, "this program waited for a CPU"),
-        (Interference::OthersWrote, "other processes wrote to the device"),
-    ];
-    let shares = reasons.into_iter().map(|(doubt, text)| (time.unreliable(doubt), text));
-    shares
-        .filter(|(share, _)| *share > 0.0)
-        .map(|(share, text)| {
-            format!("in {} of the seconds {text}, so the findings ignore those seconds", percent(share))
-        })
-        .chain(time.neighbors.iter().map(|name| format!("a neighbor: {name} wrote to the same disk")))
-        .chain(time.pause_warning())
-        .collect()
-}
-
-pub(crate) fn section(time: &OverTime) -> Section {
-    let title = match &time.findings[..] {
-        [] => capitalize(reservation(time).unwrap_or("the disk is stable over time")),
-        [one] => format!("Over time: {}", headline(one)),
-        [one, more @ ..] => format!("Over time: {}, and {} more", headline(one), more.len()),
-    };
-    Section::new("time", title)
-        .with_all(time.findings.iter().map(|finding| Block::Note(Tone::Warn, finding.text())))
-        .with_all(conditions(time))
-        .with_all([whole_run(time), by_second(time), steady_load(time)])
-}
-
-fn whole_run(time: &OverTime) -> Figure {
-    let [median, longest] = time.syncs.total().texts([0.5, 1.0]);
-    let title = format!("Half of the durable writes take at most {median}, the longest {longest}");
-    let caption = "Every durable write of the run. Each column is a second; the darker, the more writes took that long.";
-    Figure::new(title, HeatMap { timeline: time.syncs.clone(), spans: time.spans.clone() }).caption(caption)
-}
-
-fn by_second(time: &OverTime) -> Figure {
-    let line = |name: &str, value: fn(&Second) -> f64| {
-        let seconds = time.seconds.iter().filter(|second| second.syncs > 0);
-        Line::new(name, seconds.map(|second| (f64::from(second.at), value(second))))
-    };
-    let lines = [line("p50", |it| it.p50_us), line("p99", |it| it.p99_us), line("max", |it| it.max_us)];
-    let title = time.findings.first().map_or("the latency by the second".to_owned(), headline);
-    Figure::new(
-        capitalize(&title),
-        Lines { spans: time.spans.clone(), ..Lines::of_latencies("seconds", lines) },
-    )
-    .caption("Durable writes of small batches, by the second.")
-}
-
-fn steady_load(time: &OverTime) -> Figure {
-    let (rate, p99) = (rounded(time.rate), micros(time.steady.total().micros(0.99)));
-    let picture = HeatMap { timeline: time.steady.clone(), ..HeatMap::default() };
-    Figure::new(format!("At a steady {rate} records/s, the p99 is {p99}"), picture)
-        .caption("Record latency under the steady load, measured from the scheduled time.")
-}
-
-fn headline(finding: &Finding) -> String {
-    finding.text().split([':', ';']).next().unwrap_or_default().to_owned()
 }

@@ -5,7 +5,8 @@
 
 use bench::measure::units::{micros, number};
 
-use super::{Bounds, Doubt, LeftOut, MEASURE, Results, Source, Syncs, worst};
+use super::MEASURE;
+use super::results::{Bounds, Doubt, LeftOut, Results, Source, Syncs, worst};
 use crate::document::{Fitness, Judgment, Program, Requirement, Size};
 use crate::verdict::rules::{
     COMMIT_P99_US, Finding, LATENCY_REMEDY, MIN_SAMPLES, P99_US, STALL_REMEDY, STALL_US, SYNC_P99_US, fitness,

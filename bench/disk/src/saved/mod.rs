@@ -4,10 +4,14 @@
 //! verdict must hold at both bounds. Every part that is not judged is named.
 
 mod fio;
+mod histogram;
 mod judge;
 mod metrics;
+mod remarks;
+mod results;
 #[cfg(test)]
 mod tests;
+mod text;
 mod unread;
 
 use std::fs::File;
@@ -16,12 +20,13 @@ use std::path::Path;
 
 use bench::measure::units::{counted, number};
 use bench::measure::{Error, Result};
-use server_base::encoding::{Encoding, NotText, UTF_8, decode_lossy};
 
 use crate::document::{Fitness, Program, Size, Timeouts, Verdict};
 use crate::verdict::judgment_lines;
 use judge::bounds_text;
 use metrics::COMMITS;
+use results::{Results, Source, worst};
+use text::plain_text;
 
 const MAX_BYTES: u64 = 64 << 20;
 
@@ -174,166 +179,6 @@ fn limits(results: &Results, is_graven: bool) -> Vec<String> {
     lines
 }
 
-// Undoes what saving and pasting do: encodings, line ends, escapes, quotation, colors, and typographic characters.
-
-/// In UTF-16, each ASCII character has a zero byte. So this many ASCII bytes without one are UTF-8.
-const UTF8_RUN_BYTES: usize = 24;
-
-fn plain_text(bytes: &[u8]) -> Result<String, NotText> {
-    let mut text = decode(bytes)?
-        .replace(['\u{a0}', '\u{feff}', '\u{200b}', char::REPLACEMENT_CHARACTER], " ")
-        .replace(['\u{201c}', '\u{201d}', '\u{93}', '\u{94}'], "\"")
-        .replace(['\u{b5}', '\u{3bc}'], "u");
-    // Mail in the quoted-printable encoding.
-    if ["min=3D", "th=3D[", "le=3D"].iter().any(|escaped| text.contains(escaped)) {
-        text = text
-            .replace("=\r\n", "")
-            .replace("=\n", "")
-            .replace("=20\r", "\r")
-            .replace("=20\n", "\n")
-            .replace("=3D", "=");
-    }
-    // HTML and Markdown.
-    for (from, to) in
-        [("&quot;", "\""), ("&nbsp;", " "), ("\\_", "_"), ("\\[", "["), ("\\]", "]"), ("**", ""), ("`", " ")]
-    {
-        text = text.replace(from, to);
-    }
-    // Ansible and the logs of containers have the output in a JSON string.
-    if ["\\\"jobname\\\"", "le=\\\"", "],\\n"].iter().any(|escaped| text.contains(escaped)) {
-        text = text.replace("\\\"", "\"").replace("\\n", "\n");
-    }
-    let uncolored =
-        text.split("\x1b[").enumerate().map(|(index, part)| match part.split_once(char::is_alphabetic) {
-            Some((_, rest)) if index > 0 => rest,
-            _ => part,
-        });
-    let text: String = uncolored.collect();
-    let lines = text.split(['\n', '\r']);
-    Ok(lines.flat_map(|line| [without_time(line.trim_start_matches(['>', ' '])), "\n"]).collect())
-}
-
-/// Takes the malformed bytes of UTF-8 as Latin-1, because a time without its micro sign would be read as seconds.
-fn decode(bytes: &[u8]) -> Result<String, NotText> {
-    if Encoding::for_bom(bytes).is_some_and(|(found, _)| found != UTF_8) {
-        reject_utf8_within_utf16(bytes)?;
-        return decode_lossy(bytes);
-    }
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(chunk.invalid().iter().copied().map(char::from));
-    }
-    decode_lossy(text.as_bytes())
-}
-
-/// UTF-8 that was appended to UTF-16 would decode without an error, as other characters, and its results would be lost.
-fn reject_utf8_within_utf16(bytes: &[u8]) -> Result<(), NotText> {
-    let is_utf8 = |run: &[u8]| run.iter().all(|byte| *byte != 0 && byte.is_ascii());
-    let Some(start) = bytes.windows(UTF8_RUN_BYTES).position(is_utf8) else { return Ok(()) };
-    let line = bytes[..=start].split(|byte| *byte == b'\n').count();
-    Err(NotText { line, cause: "the text changes from UTF-16 to UTF-8: save all of it as UTF-8" })
-}
-
-/// Removes a time such as `2025-01-02T03:04:05.678Z`, which the logs of containers put before each line.
-fn without_time(line: &str) -> &str {
-    let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
-    if word.starts_with("20") && word.get(10..11) == Some("T") { rest } else { line }
-}
-
-// What a text says about the latency of syncs, in the same form for every source.
-
-/// A figure is known only to be within these bounds, in microseconds.
-type Bounds = [f64; 2];
-
 /// Limits the memory for a text that consists of headings.
 const MAX_RESULTS: usize = 10_000;
 const MEASURE: &str = "run `graven-disk check DIR` on that disk";
-
-#[derive(Default)]
-struct Results {
-    syncs: Vec<Syncs>,
-    /// etcd's backend commits.
-    commits: Vec<Syncs>,
-    left_out: Vec<LeftOut>,
-    /// Sentences on how the text was understood.
-    notes: Vec<String>,
-}
-
-/// The syncs of one job of fio, or of one member.
-#[derive(Clone, Debug, Default)]
-struct Syncs {
-    /// Such as `job mytest` or `member 2`.
-    name: String,
-    source: Source,
-    count: Option<f64>,
-    p50_us: Bounds,
-    p99_us: Bounds,
-    /// The p50 and the p99 of the sync alone, if those above include the write before it.
-    without_write_us: Option<[Bounds; 2]>,
-    /// The p99 of the time that a new write waits for the sync in progress.
-    wait_us: Bounds,
-    /// The longest sync took at least this long.
-    longest_us: f64,
-    /// The syncs of over a second. Only metrics count them.
-    stalls: f64,
-    /// With a doubt, these syncs can show that a disk is unfit, but not that it is fit.
-    doubt: Option<Doubt>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Source {
-    #[default]
-    Fio,
-    /// A job of fio with only a rate. Its mean takes the place of the p50.
-    FioRate,
-    /// Metrics since the member's start.
-    Scrape,
-    /// The difference between two scrapes.
-    Interval,
-}
-
-#[derive(Clone, Debug)]
-struct Doubt {
-    /// Continues a sentence that begins with the result's name.
-    why: String,
-    remedy: &'static str,
-    /// Whether the figures are implausible, and not merely incomplete.
-    looks_bad: bool,
-}
-
-/// A part of the text that is not judged.
-struct LeftOut {
-    name: String,
-    /// Continues a sentence that begins with the name.
-    why: String,
-    /// If so, the other parts cannot show that the disk is fit.
-    looks_bad: bool,
-}
-
-impl Syncs {
-    /// The p50 and the p99 that are shown, and that etcd's guidance is about.
-    fn shown_us(&self) -> [Bounds; 2] {
-        self.without_write_us.unwrap_or([self.p50_us, self.p99_us])
-    }
-}
-
-impl Source {
-    fn is_fio(self) -> bool {
-        matches!(self, Source::Fio | Source::FioRate)
-    }
-}
-
-impl Doubt {
-    fn incomplete(why: impl Into<String>, remedy: &'static str) -> Option<Doubt> {
-        Some(Doubt { why: why.into(), remedy, looks_bad: false })
-    }
-
-    fn implausible(why: impl Into<String>, remedy: &'static str) -> Option<Doubt> {
-        Some(Doubt { why: why.into(), remedy, looks_bad: true })
-    }
-}
-
-fn worst(all: &[Syncs], figure: impl Fn(&Syncs) -> Bounds) -> Bounds {
-    [0, 1].map(|end| all.iter().map(|syncs| figure(syncs)[end]).fold(0.0, f64::max))
-}

@@ -8,7 +8,8 @@ use std::time::Duration;
 use clap::builder::ArgPredicate;
 use clap::{Parser, ValueEnum};
 
-use super::command::{Command, Cores, check_dir, make_names_unique};
+use super::command::{Command, check_dir, make_names_unique};
+use super::cores::Cores;
 use crate::error::{Error, Result};
 use crate::load::{Kind, OPEN_CLIENTS, ReadOptions, STAMP_BYTES, ValueSizes, WatchOptions, rate};
 use crate::measure::{check_outputs_beside, parse_duration, parse_duration_or_zero, value_name};

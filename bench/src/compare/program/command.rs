@@ -1,16 +1,9 @@
-//! A server's command line: its placeholders, its CPUs, and the flags that would make a comparison unfair.
+//! A server's command line: its placeholders, and the flags that would make a comparison unfair.
 
-use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
-use net::tls::Settings;
-use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose,
-};
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
-
+use super::certificates::{CA_CERTIFICATE, CERTIFICATE, KEY};
+use super::cores::Cores;
 use crate::error::{Error, Result};
 use crate::server::MemberAddresses;
 
@@ -167,131 +160,6 @@ pub(super) fn make_names_unique(commands: &mut [Command]) {
     }
 }
 
-// Certificates for a compared server. They are created for one turn and removed with its directory.
-
-const CA_CERTIFICATE: &str = "cacert.pem";
-/// One certificate serves the server, its peer connections and the client.
-const CERTIFICATE: &str = "cert.pem";
-const KEY: &str = "key.pem";
-
-/// Writes the files to `dir` and returns the client's TLS settings. Keys use P-256, which servers sign with fastest.
-pub(super) fn make_certificates(dir: &Path) -> Result<Settings> {
-    let failed = |error: rcgen::Error| Error::Wrong(format!("cannot generate certificates: {error}"));
-    let (ca, certificate, key) = pems().map_err(failed)?;
-    let write = |name: &str, text: String| {
-        let path = dir.join(name);
-        fs::write(&path, text).map_err(Error::io("write", &path)).map(|()| Some(path))
-    };
-    Ok(Settings {
-        cacert: write(CA_CERTIFICATE, ca)?,
-        cert: write(CERTIFICATE, certificate)?,
-        key: write(KEY, key)?,
-        ..Settings::default()
-    })
-}
-
-fn pems() -> Result<(String, String, String), rcgen::Error> {
-    let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, "graven-bench's authority");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)?;
-    let mut params = CertificateParams::new(["127.0.0.1".to_owned(), "localhost".to_owned()])?;
-    params.distinguished_name.push(DnType::CommonName, "graven-bench");
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-    let certificate = params.signed_by(&key, &ca)?;
-    Ok((ca.pem(), certificate.pem(), key.serialize_pem()))
-}
-
-/// The CPUs of one turn with `--cores`. The client runs on those that the server does not have.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Cores {
-    pub(super) server: Vec<usize>,
-    /// The same as `server` if that has all CPUs.
-    pub(super) client: Vec<usize>,
-    pub(super) client_threads: usize,
-}
-
-impl Cores {
-    /// One value for each of `counts`. Without counts: the powers of two up to half of the CPUs, and all CPUs.
-    pub(super) fn for_counts(counts: &[u16]) -> Result<Vec<Cores>> {
-        let mut cpus = allowed()?;
-        // The hardware threads of one core stay together, so that the client does not slow down the server's cores.
-        cpus.sort_by_cached_key(|cpu| first_sibling(*cpu).unwrap_or(*cpu));
-        Cores::split(&cpus, counts)
-    }
-
-    fn split(cpus: &[usize], counts: &[u16]) -> Result<Vec<Cores>> {
-        let mut counts = BTreeSet::from_iter(counts.iter().copied().map(usize::from));
-        if counts.is_empty() {
-            let powers = (0..).map(|shift| 1_usize << shift).take_while(|count| *count <= cpus.len() / 2);
-            counts.extend(powers.chain([cpus.len()]));
-        }
-        let cores = |count: usize| {
-            let too_many =
-                || Error::Usage(format!("--cores {count}: this process may use only {}", cpus.len()));
-            let (server, others) = cpus.split_at_checked(count).ok_or_else(too_many)?;
-            // A get costs the client more CPU time than the server.
-            let (client, threads) = match others {
-                [] => (cpus, (count / 2).max(1)),
-                _ => (others, others.len().min(2 * count)),
-            };
-            Ok(Cores { server: server.to_vec(), client: client.to_vec(), client_threads: threads })
-        };
-        counts.into_iter().map(cores).collect()
-    }
-
-    /// `1 core`, or `8 cores, shared` if the client runs on them too.
-    pub(super) fn label(&self) -> String {
-        let plural = if self.server.len() == 1 { "" } else { "s" };
-        let shared = if self.server == self.client { ", shared" } else { "" };
-        format!("{} core{plural}{shared}", self.server.len())
-    }
-}
-
-/// Confines this thread until it is dropped. Threads and processes that it starts meanwhile inherit its CPUs.
-pub(super) struct Affinity {
-    before: Vec<usize>,
-}
-
-impl Affinity {
-    pub(super) fn set(cpus: &[usize]) -> Result<Affinity> {
-        let before = allowed()?;
-        confine(cpus)?;
-        Ok(Affinity { before })
-    }
-}
-
-impl Drop for Affinity {
-    fn drop(&mut self) {
-        // The next turn sets its own CPUs, and reports an error then.
-        let _ = confine(&self.before);
-    }
-}
-
-fn allowed() -> Result<Vec<usize>> {
-    let set = sched_getaffinity(None).map_err(failed)?;
-    Ok((0..CpuSet::MAX_CPU).filter(|cpu| set.is_set(*cpu)).collect())
-}
-
-fn confine(cpus: &[usize]) -> Result<()> {
-    let mut set = CpuSet::new();
-    cpus.iter().for_each(|cpu| set.set(*cpu));
-    sched_setaffinity(None, &set).map_err(failed)
-}
-
-fn failed(error: rustix::io::Errno) -> Error {
-    Error::Usage(format!("--cores: cannot choose the CPUs of a thread: {error}"))
-}
-
-fn first_sibling(cpu: usize) -> Option<usize> {
-    let list =
-        fs::read_to_string(format!("/sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list")).ok()?;
-    list.trim().split([',', '-']).next()?.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -365,28 +233,5 @@ mod tests {
         let mut commands = [one('a'), one('b')];
         make_names_unique(&mut commands);
         assert_eq!(commands.map(|command| command.name), ["etcd (a)", "etcd (b)"]);
-    }
-
-    fn split(cpus: usize, counts: &[u16]) -> Result<Vec<(usize, usize, usize)>> {
-        let all = Cores::split(&Vec::from_iter(0..cpus), counts)?;
-        Ok(all.iter().map(|one| (one.server.len(), one.client.len(), one.client_threads)).collect())
-    }
-
-    #[test]
-    fn the_client_gets_the_other_cores() {
-        assert_eq!(split(1, &[]).unwrap(), [(1, 1, 1)]);
-        assert_eq!(split(2, &[]).unwrap(), [(1, 1, 1), (2, 2, 1)]);
-        assert_eq!(split(12, &[]).unwrap(), [(1, 11, 2), (2, 10, 4), (4, 8, 8), (12, 12, 6)]);
-        assert_eq!(split(12, &[9, 3, 9]).unwrap(), [(3, 9, 6), (9, 3, 3)]);
-        assert!(split(2, &[3]).is_err_and(|error| error.to_string().contains("only 2")));
-    }
-
-    #[test]
-    fn new_threads_inherit_the_cpus_until_the_end() {
-        let all = allowed().unwrap();
-        let affinity = Affinity::set(&all[..1]).unwrap();
-        assert_eq!(std::thread::spawn(|| allowed().unwrap()).join().unwrap(), all[..1]);
-        drop(affinity);
-        assert_eq!(allowed().unwrap(), all);
     }
 }

@@ -1,40 +1,38 @@
-//! The maintenance that runs beside a load: the task of each load `beside-...`, and the compactions of `sustained`.
+//! The maintenance that runs beside a load: the task of each load `beside-...`.
 
 use std::ops::Range;
-use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{
     CompactionRequest, DefragmentRequest, MemberAddRequest, MemberListRequest, MemberListResponse,
     MemberRemoveRequest, ResponseHeader, StatusRequest, StatusResponse,
 };
-use base::text::metric_value;
 use prost::Message;
 use rustix::process::Signal;
 
 use super::arguments::{LIST_PAGE, Workload};
+use super::scheduled_work::{wait_for_backup, wait_for_checkpoint};
 use crate::client::{Client, Method, Target, call_within};
 use crate::compare::{Beside, KindSample};
 use crate::error::{Error, Result};
 use crate::load::{self, End, Kind, Plan, Results, SnapshotLoad, Trace};
-use crate::measure::{Progress, Stop, Timeline, cpu, median};
+use crate::measure::{Progress, Stop, Timeline, cpu};
 use crate::preset::slow_call;
 use crate::process::usage_of_all;
-use crate::scrape::read_metrics;
-use crate::server::{Cluster, Server};
+use crate::server::Cluster;
 
 /// The longest time that a task may take.
 pub(super) const TASK_TIMEOUT: Duration = Duration::from_secs(3600);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The CPU seconds of idle members in that interval are below this.
 const IDLE_CPU_SECONDS: f64 = 0.015;
 const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) struct Finished {
-    period: Range<Instant>,
+    pub(super) period: Range<Instant>,
     /// For a periodic task, which may also have run in the load before: the time since its previous run.
-    quiet: Option<Range<Instant>>,
-    client_cpu: Duration,
+    pub(super) quiet: Option<Range<Instant>>,
+    pub(super) client_cpu: Duration,
 }
 
 impl Finished {
@@ -161,7 +159,7 @@ pub(super) fn status(target: &Target) -> Result<StatusResponse> {
     slow_call(target, None, 0, Method::Status, &StatusRequest {}, "read the status")
 }
 
-fn header(target: &Target) -> Result<ResponseHeader> {
+pub(super) fn header(target: &Target) -> Result<ResponseHeader> {
     Ok(status(target)?.header.unwrap_or_default())
 }
 
@@ -179,149 +177,4 @@ pub(super) fn call_on(
     let result = call_within(client, 0, method, request, TASK_TIMEOUT, stop);
     stop.check()?;
     result.map_err(|why| Error::Wrong(format!("{} failed: {why}", method.path())))
-}
-
-// Checkpoints and backups, which no request starts. Graven's log tells when one has ended.
-
-const TIMEOUT: Duration = Duration::from_secs(300);
-/// The undisturbed time before a task, without which the next one is measured.
-const MIN_QUIET: Duration = Duration::from_secs(1);
-/// After its log line, apply still adopts a checkpoint.
-const ADOPTION: Duration = Duration::from_millis(50);
-
-/// Waits for a whole checkpoint. `None` unless the server is Graven.
-fn wait_for_checkpoint(server: &Server, stop: &Stop) -> Result<Option<Finished>> {
-    let total = || metric(server, "etcd_disk_backend_commit_duration_seconds_sum");
-    let Some(mut seconds) = metric(server, "graven_build_info").and_then(|_| total()) else {
-        return Ok(None);
-    };
-    wait_for(server, "saved snapshot to disk", "--snapshot-count", stop, |at, _| {
-        // Reading the metrics delays requests too.
-        stop.sleep(ADOPTION).ok()?;
-        let before = std::mem::replace(&mut seconds, total()?);
-        Some(at.checked_sub(Duration::try_from_secs_f64(seconds - before).ok()?)?..at + ADOPTION)
-    })
-    .map(Some)
-}
-
-/// Waits for a whole copy of the store. `None` unless the server has a continuous backup.
-fn wait_for_backup(server: &Server, stop: &Stop) -> Result<Option<Finished>> {
-    if metric(server, "graven_backup_checkpoints_total").is_none() {
-        return Ok(None);
-    }
-    wait_for(server, "wrote a checkpoint of the backup", "--backup-checkpoint-interval", stop, |at, line| {
-        Some(at.checked_sub(took(line)?)?..at)
-    })
-    .map(Some)
-}
-
-fn metric(server: &Server, name: &str) -> Option<f64> {
-    metric_value(&read_metrics(&server.target).ok()?, name)
-}
-
-/// In both formats of the log, the fields are a JSON object.
-fn took(line: &str) -> Option<Duration> {
-    let fields: serde_json::Value = serde_json::from_str(&line[line.find('{')?..]).ok()?;
-    let nanos = base::text::parse_duration(fields["took"].as_str()?.as_bytes()).ok()?;
-    Some(Duration::from_nanos(nanos.try_into().ok()?))
-}
-
-fn wait_for(
-    server: &Server,
-    message: &'static str,
-    flag: &str,
-    stop: &Stop,
-    mut period_of: impl FnMut(Instant, &str) -> Option<Range<Instant>>,
-) -> Result<Finished> {
-    crate::measure::note(format_args!(
-        "{}: waiting up to {} s for the log line \"{message}\"; {flag} sets how often it appears",
-        server.name,
-        TIMEOUT.as_secs()
-    ));
-    let (lines, began) = (server.log_lines_with(message), Instant::now());
-    let mut quiet_since = began;
-    while began.elapsed() < TIMEOUT {
-        stop.check()?;
-        let (at, line) = match lines.recv_timeout(POLL_INTERVAL) {
-            Ok(found) => found,
-            Err(RecvTimeoutError::Timeout) => continue,
-            Err(_) => return Err(Error::Wrong("the server has closed its output".to_owned())),
-        };
-        if let Some(period) = period_of(at, &line).filter(|period| period.start >= quiet_since + MIN_QUIET) {
-            return Ok(Finished {
-                quiet: Some(quiet_since..period.start),
-                period,
-                client_cpu: Duration::ZERO,
-            });
-        }
-        quiet_since = Instant::now();
-    }
-    Err(Error::Wrong(format!(
-        "the server has not logged \"{message}\" after a quiet second within {TIMEOUT:?}; check its {flag} and --log-level"
-    )))
-}
-
-// The load `sustained`: puts to an empty store, which the client compacts regularly as Kubernetes' API server does.
-
-const WINDOW: Duration = Duration::from_secs(10);
-
-/// Runs `load`, and compacts after each `interval` to the revision of an interval before. Also returns the number of
-/// compactions, or the error that ended them.
-pub(super) fn with_compactions<T>(
-    target: &Target,
-    interval: Duration,
-    stop: &Stop,
-    load: impl FnOnce() -> T,
-) -> (T, Result<u32>) {
-    let (running, ended) = channel::<()>();
-    let compact_until_ended = move || {
-        let (mut compacted, mut marked, mut count) = (0, 0, 0);
-        while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-            let revision = std::mem::replace(&mut marked, header(target)?.revision);
-            if revision > compacted {
-                call(target, Method::Compact, &CompactionRequest { revision, physical: false }, stop)?;
-                compacted = revision;
-                count += 1;
-            }
-        }
-        Ok(count)
-    };
-    std::thread::scope(|scope| {
-        let compactor = scope.spawn(compact_until_ended);
-        let result = load();
-        drop(running);
-        (result, compactor.join().expect("the compactor does not panic"))
-    })
-}
-
-/// The puts of the worst ten consecutive seconds, as a fraction of those of the first ten and of the median ten. `None`
-/// unless the load has ten seconds beside the first.
-pub(super) fn worst_fractions(puts: &Timeline, duration: Duration) -> Option<(f64, f64)> {
-    let intervals = |time: Duration| (time.as_nanos() / puts.interval().as_nanos()) as usize;
-    // A stall at the end leaves no intervals.
-    let counts = puts.intervals().map(|interval| interval.count()).chain(std::iter::repeat(0));
-    let counts = Vec::from_iter(counts.take(intervals(duration)));
-    let sums =
-        Vec::from_iter(counts.windows(intervals(WINDOW).max(1)).map(|window| window.iter().sum::<u64>()));
-    let first = sums.first().filter(|first| **first > 0 && duration >= 2 * WINDOW)?;
-    let (worst, typical) =
-        (*sums.iter().min()? as f64, median(&Vec::from_iter(sums.iter().map(|sum| *sum as f64)))?);
-    Some((worst / *first as f64, worst / typical.max(1.0)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn finds_the_worst_ten_seconds_at_any_offset() {
-        let mut puts = Timeline::new();
-        for second in 0..30 {
-            let count = if (15..25).contains(&second) { 1 } else { 4 };
-            (0..count).for_each(|_| puts.record_at(Duration::from_secs(second), Duration::from_millis(1)));
-        }
-        assert_eq!(worst_fractions(&puts, Duration::from_secs(30)), Some((0.25, 0.4)));
-        let worst = |seconds| Some(worst_fractions(&puts, Duration::from_secs(seconds))?.0);
-        assert_eq!([9, 12, 20, 30, 40].map(worst), [None, None, Some(0.625), Some(0.25), Some(0.0)]);
-    }
 }

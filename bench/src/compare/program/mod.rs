@@ -14,12 +14,16 @@
 
 mod arguments;
 mod bytes;
+mod certificates;
 mod command;
+mod cores;
 mod disks;
 mod failover;
 mod maintenance;
 mod parity;
 mod rounds;
+mod scheduled_work;
+mod sustained;
 
 use std::process::ExitCode;
 use std::time::SystemTime;

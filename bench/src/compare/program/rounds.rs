@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use super::arguments::{Arguments, KEY_BYTES, Workload, all_except};
 use super::bytes::Meter;
-use super::command::{Affinity, Command, Substitutions};
+use super::command::{Command, Substitutions};
+use super::cores::Affinity;
 use super::disks::{Disks, quorum_probe};
-use super::{command, failover, maintenance, parity};
+use super::{certificates, failover, maintenance, parity, sustained};
 use crate::activity::ActivityMeter;
 use crate::client::{Target, tls_config};
 use crate::compare::{self, Placement, ReplayBytes, RoundResult, Sample};
@@ -178,7 +179,7 @@ impl<'a> Rounds<'a> {
     }
 
     fn start(&self, command: &Command, reserved: &[MemberAddresses], certificates: &Path) -> Result<Cluster> {
-        let files = command.uses_tls().then(|| command::make_certificates(certificates)).transpose()?;
+        let files = command.uses_tls().then(|| certificates::make_certificates(certificates)).transpose()?;
         let tls = files.as_ref().map(tls_config).transpose()?;
         let has_task = self.arguments.loads.iter().any(|load| load.has_task());
         let quota_bytes = (self.arguments.is_sustained() || has_task).then_some(QUOTA_BYTES);
@@ -307,12 +308,12 @@ impl<'a> Rounds<'a> {
     fn sustained(&self, server: &mut Cluster, plan: &Plan) -> Result<Sample> {
         let load = || self.sample(server, &Workload::Sustained.name(), plan);
         let (measured, compactions) =
-            maintenance::with_compactions(&plan.target, self.arguments.compact_every, self.stop, load);
+            sustained::with_compactions(&plan.target, self.arguments.compact_every, self.stop, load);
         let (sample, results) = measured?;
         let compactions = compactions.map_err(|error| self.blame(server, &error))?;
         let puts = results.kinds.first().map(|kind| &kind.timeline);
         let (worst_fraction, worst_of_median) =
-            puts.and_then(|puts| maintenance::worst_fractions(puts, self.arguments.duration)).unzip();
+            puts.and_then(|puts| sustained::worst_fractions(puts, self.arguments.duration)).unzip();
         Ok(Sample { compactions: Some(compactions), worst_fraction, worst_of_median, ..sample })
     }
 

@@ -1,6 +1,8 @@
 //! The event loop of one thread of a run on a cluster. It gives each call that is due to a scenario, and records the
 //! results.
 
+mod scenario;
+
 #[cfg(test)]
 mod tests;
 
@@ -10,12 +12,12 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::stats::{EMPTY_READS, LiveLatencies, Stats, Trace};
-use super::wire::Violation;
 use crate::calls;
-use crate::client::{Client, Event, Events, Failure, Outcome};
+use crate::client::{Client, Event, Events, Outcome};
 use crate::error::Result;
-use crate::measure::{Stop, cpu};
+use crate::measure::cpu;
 use crate::runner::{CATCH_UP_TIMEOUT, POLL_INTERVAL, ThreadSchedule};
+pub(super) use scenario::{Log, OpResult, Problem, Reply, STREAM_TAG, Scenario, Step, Turn};
 
 /// How often the thread publishes its latencies for the progress line.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -369,136 +371,5 @@ impl<'a, C: Transport> Driver<'a, C> {
         let lost = self.lost.as_ref()?;
         let has_lost_all = self.client.lost_connections() == self.client.connections();
         (has_lost_all && self.outstanding == 0).then(|| lost.clone())
-    }
-}
-
-// Scenarios: the operations that the clients of a load run. An operation is one call or several dependent calls.
-// Some scenarios also keep streams open, and expect an event for each write.
-
-/// This bit marks the tags of streams. The tag of a call is the index of its client.
-pub(super) const STREAM_TAG: u64 = 1 << 63;
-
-/// Runs the operations of many clients on one thread.
-pub(super) trait Scenario<C = Client> {
-    fn kinds(&self) -> &'static [&'static str];
-
-    /// The kinds that are parts or effects of others.
-    fn secondary(&self) -> &'static [usize] {
-        &[]
-    }
-
-    /// Writes the initial data and opens the streams, before the measurement. Fails with
-    /// [`Error::Usage`](crate::error::Error::Usage) if the server rejects a request, and on Ctrl-C.
-    fn prepare(&mut self, _grpc: &mut C, _stop: &Stop, _stats: &mut Stats) -> Result<()> {
-        Ok(())
-    }
-
-    /// The warm-up begins.
-    fn start(&mut self, _grpc: &mut C, _now: Instant) {}
-
-    fn begin(&mut self, grpc: &mut C, turn: Turn);
-
-    /// Handles the result of a call, and may send the next call of its operation.
-    fn on_reply(&mut self, grpc: &mut C, reply: Reply<'_>, log: &mut Log) -> OpResult;
-
-    /// Handles an event of a stream. Fails with the reason if the load cannot continue.
-    fn on_stream(&mut self, _grpc: &mut C, _event: &Event<'_>, _log: &mut Log) -> Result<(), String> {
-        unreachable!("only unary calls are made")
-    }
-
-    /// The number of writes or watches that still wait for events. `is_ending` means that no more operations will
-    /// start.
-    fn pending(&mut self, _is_ending: bool) -> usize {
-        0
-    }
-
-    /// Records as missing the events of all writes that were due before `before`.
-    fn expire(&mut self, _before: Instant, _log: &mut Log) {}
-
-    /// Whether the operations in flight must finish even if the load ends early.
-    fn needs_drain(&self) -> bool {
-        false
-    }
-
-    /// Called after the load: removes its data from the server and adds its own counters.
-    fn close(&mut self, _grpc: &mut C, _log: &mut Log) {}
-}
-
-/// The start of a client's operation.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Turn {
-    pub(super) client: usize,
-    pub(super) connection: usize,
-    pub(super) due: Instant,
-}
-
-/// The result of a client's call.
-#[derive(Clone, Copy)]
-pub(super) struct Reply<'e> {
-    pub(super) client: usize,
-    pub(super) connection: usize,
-    /// When it was read.
-    pub(super) at: Instant,
-    pub(super) response: Result<&'e [u8], &'e Failure>,
-}
-
-pub(super) type OpResult = Result<Step, Problem>;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    /// The operation has another call.
-    Pending,
-    /// A success, with the index of its kind.
-    Success(usize),
-    /// A successful read that found no key.
-    Empty(usize),
-}
-
-pub(super) enum Problem {
-    Wrong(Violation),
-    Failed(Failure),
-}
-
-impl From<Violation> for Problem {
-    fn from(why: Violation) -> Problem {
-        Problem::Wrong(why)
-    }
-}
-
-impl From<&Failure> for Problem {
-    fn from(failure: &Failure) -> Problem {
-        Problem::Failed(failure.clone())
-    }
-}
-
-/// Records the results of one thread.
-pub(super) struct Log {
-    /// The end of the warm-up.
-    pub(super) start: Instant,
-    pub(super) stats: Stats,
-    /// The clients whose operation has ended with the current event.
-    pub(super) finished: Vec<(usize, OpResult)>,
-}
-
-impl Log {
-    pub(super) fn new(kinds: &[&'static str], start: Instant) -> Log {
-        Log { start, stats: Stats::new(kinds), finished: Vec::new() }
-    }
-
-    /// Records a latency from `from` to `at`, unless the operation that was due at `cause` is part of the warm-up.
-    pub(super) fn success(&mut self, kind: usize, cause: Instant, from: Instant, at: Instant) {
-        if cause >= self.start {
-            self.stats.successes_at(kind, from - self.start, at - self.start, 1);
-        }
-    }
-
-    pub(super) fn failure(&mut self, text: &str, at: Instant) {
-        self.stats.failure(text, at - self.start);
-    }
-
-    /// Records a wrong response, or a wrong or missing event. It counts even during the warm-up.
-    pub(super) fn wrong(&mut self, why: Violation, at: Instant) {
-        self.failure(why, at);
-        self.stats.wrong += 1;
     }
 }

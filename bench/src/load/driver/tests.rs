@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::*;
 use crate::load::End;
-use crate::measure::Arrivals;
+use crate::measure::{Arrivals, Stop};
 use crate::runner::{Runner, Schedule};
 
 const MS: Duration = Duration::from_millis(1);

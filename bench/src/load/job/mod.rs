@@ -16,7 +16,8 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use values::Values;
 
-use super::keys::{Keys, Lengths};
+use super::distributions::Lengths;
+use super::keys::Keys;
 use super::manifests::{Manifests, RUNNING};
 use super::wire::Violation;
 

@@ -183,8 +183,8 @@ mod tests {
     use rand::SeedableRng;
 
     use super::*;
+    use crate::load::distributions::{Distribution, Lengths};
     use crate::load::job::Action;
-    use crate::load::keys::{Distribution, Lengths};
     use crate::load::keys::{KeyFormat, Keys};
 
     const KEY: &str = "key-000000000001";

@@ -7,10 +7,15 @@ use api::etcdserverpb::WatchCreateRequest;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::cleanup::clean;
+use super::compactor::{Compactor, Ended};
+use super::event_leases::Leases;
 use super::list::{List, PageResult, WRONG_COUNT};
 use super::objects::{MISSING_EVENT, Objects, WatchEvent};
-use super::resource::{self, Compactor, Ended, Leases, Resource, end_of};
-use super::{Cluster, UPDATES, check_empty, clean, create_objects, kind};
+use super::rates::UPDATES;
+use super::resource::{self, Resource, end_of};
+use super::setup::{check_empty, create_objects};
+use super::{Cluster, kind};
 use crate::client::{self, Client, Method, Target};
 use crate::error::Result;
 use crate::load::driver::{self, Log, OpResult, Reply, Scenario, Turn};

@@ -7,9 +7,11 @@ use api::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchRequest};
 use bytes::Bytes;
 use prost::Message;
 
-use super::create_request;
-use super::watch::{MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
-use super::{Event, Response, WatchOptions, create, run_number};
+use super::flags::WatchOptions;
+use super::response::{Event, Response};
+use super::run_number;
+use super::streams::{create, create_request};
+use super::tracker::{MISSING_EVENT, OTHER_KEY, UNEXPECTED_EVENT};
 use crate::calls::{Handled, call_each};
 use crate::client::{self, Client, Method, StreamId, is_token_rejection};
 use crate::error::{Error, Result};

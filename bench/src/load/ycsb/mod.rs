@@ -12,11 +12,12 @@ use std::time::Duration;
 use clap::Args;
 
 use super::arguments::{Load, LoadArguments};
+use super::distributions::{Distribution, Lengths, Skew};
 use super::embedded::Session;
 use super::job::store::Store;
 use super::job::values::{MAX_VALUE_BYTES, ValueSizes};
 use super::job::{Action, Job};
-use super::keys::{Choice, Distribution, KeyFormat, Keys, Lengths, Skew, YCSB_PREFIX};
+use super::keys::{Choice, KeyFormat, Keys, YCSB_PREFIX};
 use super::plan::{Kind, Plan};
 use super::schedule::End;
 use crate::error::{Error, Result};

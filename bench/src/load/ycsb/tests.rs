@@ -69,7 +69,7 @@ fn keys_have_the_distributions_of_ycsb() {
     let below = |rank: u32| zipf_below(rank.into(), 1e10, 26.469_028_201_783_02);
     let mut scrambled = vec![(1.0 - below(1_000_000)) / 101.0; 101];
     for rank in 0..1_000_000 {
-        scrambled[(crate::load::keys::ycsb_hash(rank.into()) % 101) as usize] +=
+        scrambled[(crate::load::distributions::ycsb_hash(rank.into()) % 101) as usize] +=
             below(rank + 1) - below(rank);
     }
     assert_keys_fit("zipfian", 100, &scrambled[..100]);

@@ -4,7 +4,8 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
 
-use super::{DirLocation, Storage};
+use super::Storage;
+use crate::measure::DirLocation;
 
 pub(crate) struct Tree(tempfile::TempDir);
 

@@ -17,7 +17,6 @@ use server_base::admin_api::gravenpb::about_client::AboutClient;
 use server_base::admin_api::gravenpb::replica_client::ReplicaClient;
 use server_base::admin_api::gravenpb::{ReplicaFacts, ReplicaStatusRequest, VersionRequest};
 use server_base::grpc::NOT_SUPPORTED_FOR_LEARNER;
-use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -26,6 +25,7 @@ use crate::cli::{
     Arguments, Code, Command, Exit, Flag, Format, Invocation, Kind, Mode, note, printable, switch, write_err,
 };
 use crate::ctl::client::{CallError, Client, Deadline, Retry, Service};
+use crate::ctl::learner_metadata::{allow_learner, is_stale};
 use crate::ctl::print::{EndpointStatus, Health, Output};
 use crate::ctl::session::Session;
 
@@ -249,32 +249,5 @@ impl Target {
             ));
         }
         is_tolerated
-    }
-}
-
-// The gRPC metadata that Graven's learners and replicas add to etcd's calls.
-
-/// With the default election timeout, a replica that follows its leader reports less.
-const NOTED_LAG_MS: u64 = 1000;
-
-/// Lets a learner serve a defragmentation or a hash. For etcdctl it rejects them, as in etcd.
-pub(super) fn allow_learner<M>(mut request: Request<M>, mode: Mode) -> Request<M> {
-    if mode == Mode::Native {
-        request.metadata_mut().insert("graven-learner", MetadataValue::from_static("true"));
-    }
-    request
-}
-
-fn is_stale(replica: &ReplicaFacts) -> bool {
-    replica.lag_ms.is_none_or(|lag_ms| lag_ms >= NOTED_LAG_MS)
-}
-
-/// Says how old the data is, if the response is from a replica that is behind.
-pub(super) fn note_staleness<T>(response: &Response<T>, mode: Mode) {
-    let Some(value) = response.metadata().get("graven-staleness-ms") else { return };
-    let lag_ms = value.to_str().ok().and_then(|text| text.parse().ok());
-    let replica = ReplicaFacts { lag_ms, ..ReplicaFacts::default() };
-    if mode == Mode::Native && is_stale(&replica) {
-        note(&age_of_data(replica));
     }
 }

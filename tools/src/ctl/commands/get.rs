@@ -1,4 +1,6 @@
 //! The `get` command.
+//!
+//! With `--decode`, it prints Kubernetes' objects as YAML, and all other values as escaped bytes.
 
 use std::io::IsTerminal;
 
@@ -11,12 +13,12 @@ use server_base::kubernetes::{DecodeError, ManagedFields};
 use tonic::Request;
 use tonic::transport::Channel;
 
-use super::endpoint::note_staleness;
 use crate::cli::{
     Code, Command, Exit, Flag, Flags, Format, Invocation, Kind, Mode, note, printable, switch, text_flag,
     write_out,
 };
 use crate::ctl::client::{CallError, Retry};
+use crate::ctl::learner_metadata::note_staleness;
 use crate::ctl::print::{Output, Shown};
 use crate::ctl::range::{Extent, bounds};
 use crate::ctl::session::Session;
@@ -206,8 +208,6 @@ fn sort_target(name: &str) -> Result<SortTarget, Exit> {
         _ => Err(Exit::new(Code::BadFeature, format!("bad sort target {name}"))),
     }
 }
-
-// `get --decode`: Kubernetes' objects as YAML, and all other values as escaped bytes.
 
 const DECODE: Flag = switch("decode", "Print Kubernetes' objects as YAML, and other values with escapes");
 const SHOW_MANAGED_FIELDS: Flag = switch("show-managed-fields", "With --decode: print managedFields in full");

@@ -12,9 +12,10 @@ use tonic::Request;
 use tonic::client::Grpc;
 use tonic::transport::Channel;
 
-use super::endpoint::{allow_learner, note_staleness, targets};
+use super::endpoint::targets;
 use crate::cli::{Arguments, Code, Command, Exit, Invocation, Mode, switch, write_err, write_line};
 use crate::ctl::client::{CallError, Retry};
+use crate::ctl::learner_metadata::{allow_learner, note_staleness};
 use crate::ctl::print::{ClusterChange, Output};
 use crate::ctl::session::Session;
 

@@ -38,6 +38,7 @@ mod txn;
 mod undo;
 mod user;
 mod watch;
+mod watch_arguments;
 mod watch_stream;
 mod witness;
 mod write;

@@ -6,15 +6,15 @@ mod force;
 mod hashkv;
 mod inspect;
 mod migrate;
+mod version;
 
 use super::export::EXPORT;
 use super::import::IMPORT;
 use super::snapshot::{ETCD_MAP_SIZE, SNAPSHOT};
 use crate::cli::completion::COMPLETION;
 use crate::cli::help::HELP;
-use crate::cli::{
-    Arguments, Code, Command, Exit, Flag, Invocation, Kind, Mode, Removed, WRITE_OUT, usage_error, write_out,
-};
+use crate::cli::{Command, Exit, Flag, Invocation, Kind, Removed, WRITE_OUT, usage_error};
+use version::VERSION;
 
 pub(super) static ROOT: Command = Command {
     short: "An administrative command line tool for the files of a stopped member.",
@@ -89,25 +89,6 @@ fn required(invocation: &Invocation<'_>, names: &[&str]) -> Result<(), Exit> {
         return Ok(());
     }
     Err(usage_error(invocation.path, &format!("required flag(s) {} not set", missing.join(", "))))
-}
-
-// The `version` command.
-
-static VERSION: Command = Command {
-    usage: "version",
-    short: "Prints the version of etcdutl",
-    arguments: Arguments::Rejected,
-    usage_error: Code::Undecided,
-    ..Command::running(run)
-};
-
-fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
-    write_out(match invocation.mode() {
-        Mode::Native => concat!("gravenutl version: ", env!("CARGO_PKG_VERSION"), "\n"),
-        // The form in which scripts expect etcd's version.
-        Mode::Etcd => "etcdutl version: 3.7.1\nAPI version: 3.7\n",
-    });
-    Ok(())
 }
 
 #[cfg(test)]

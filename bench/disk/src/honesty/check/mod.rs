@@ -7,8 +7,10 @@
 //! is "plausible". Speed alone is not suspicious: power-loss protection, battery-backed controllers and hypervisors all
 //! make syncs fast for good reasons.
 
+mod device_counts;
 mod evidence;
 mod judge;
+mod probe;
 #[cfg(test)]
 mod tests;
 
@@ -30,7 +32,7 @@ pub(crate) fn examine(dir: &Path, time: Duration, stop: &Stop) -> Result<(Plausi
 
 fn measure(dir: &Path, time: Duration, stop: &Stop) -> Result<Evidence> {
     let mut evidence = Evidence::gather(&Root::real(), &DirLocation::of(dir));
-    let (probe, counted) = evidence::run(dir, time, stop, &evidence)?;
+    let (probe, counted) = probe::run(dir, time, stop, &evidence)?;
     evidence.measured(&counted, probe);
     Ok(evidence)
 }
@@ -38,7 +40,7 @@ fn measure(dir: &Path, time: Duration, stop: &Stop) -> Result<Evidence> {
 /// Measures for a few seconds and prints the verdict.
 pub(super) fn run(dir: &Path) -> Result<Outcome> {
     guard::check_dir(dir, true)?;
-    guard::check_space(dir, evidence::BYTES, "free some space, or give another DIR")?;
+    guard::check_space(dir, probe::BYTES, "free some space, or give another DIR")?;
     let stop = Stop::listen()?;
     note(format_args!(
         "{}: writes and syncs one block for a few seconds; everything is removed at the end",

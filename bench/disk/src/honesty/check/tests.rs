@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bench::measure::{DirLocation, Root};
 
-use super::evidence::{Calls, IoCounts, Probe};
 use super::evidence::{Evidence, ServiceTime};
 use super::judge::{Plausibility, Verdict, judge};
+use super::probe::{Calls, IoCounts, Probe};
 
 const SYNCS: u64 = 400;
 

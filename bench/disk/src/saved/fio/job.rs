@@ -2,7 +2,7 @@
 
 use bench::measure::units::{micros, rounded};
 
-use crate::saved::{Bounds, Doubt, LeftOut, Source, Syncs};
+use crate::saved::results::{Bounds, Doubt, LeftOut, Source, Syncs};
 use crate::verdict::rules::{P99_US, STALL_US, wait_p99_us};
 
 /// The syncs of larger writes measure throughput.

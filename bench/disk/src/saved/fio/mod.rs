@@ -1,13 +1,15 @@
 //! Finds the jobs of fio in a text: as [`json`], in the [`normal`] format, or as the last lines of etcd-perf.
 //! Any figure of a [`job`] may be missing.
 
+mod commands;
 mod job;
 mod json;
 mod normal;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{MAX_RESULTS, Results};
+use super::MAX_RESULTS;
+use super::results::Results;
 use crate::verdict::rules::P99_US;
 use job::Job;
 

@@ -1,4 +1,6 @@
 //! What only a client can see: whether the advertised client URLs work, and whether the members' data is equal.
+//!
+//! Requests to each member's own client port show who responds there, and the hash of its data.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,11 +13,11 @@ use futures_util::future::join_all;
 use server_base::admin_api::gravenpb::MemberReport;
 use tonic::{Code, Status};
 
-use super::super::endpoint::allow_learner;
 use super::probe::{is_about_permission, within};
 use crate::cli::Mode;
 use crate::ctl::client::Client;
 use crate::ctl::dial::Connection;
+use crate::ctl::learner_metadata::allow_learner;
 
 /// Connections to the members that have reported facts.
 pub(super) struct ClientPorts<'a> {
@@ -76,8 +78,6 @@ impl<'a> ClientPorts<'a> {
         data
     }
 }
-
-// Requests to each member's own client port: who responds there, and the hash of its data.
 
 /// A write or a compaction during an attempt can make the hashes incomparable.
 const ATTEMPTS: usize = 3;

@@ -41,6 +41,7 @@ mod needs;
 mod object;
 mod order;
 mod plan;
+mod port_bitmap;
 mod registry;
 mod report;
 mod restore;

@@ -16,7 +16,7 @@ use super::namespace::Phase;
 use super::object::Metadata;
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
-use super::{Objects, States, allocations, checks, encrypted, order, rejected, report, volumes};
+use super::{Objects, States, allocations, checks, encrypted, order, port_bitmap, rejected, report, volumes};
 use crate::cli::{Exit, note, printable};
 use crate::ctl::commands::history::Prefix;
 use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, batches};
@@ -212,10 +212,10 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         for _ in 0..MAX_ATTEMPTS {
-            let Some(kv) = self.current()?.get(allocations::NODE_PORTS_PATH)?.map(|bitmap| bitmap.kv) else {
+            let Some(kv) = self.current()?.get(port_bitmap::NODE_PORTS_PATH)?.map(|bitmap| bitmap.kv) else {
                 break;
             };
-            let Some(value) = allocations::allocate_node_ports(&kv.value, ports) else { break };
+            let Some(value) = port_bitmap::allocate_node_ports(&kv.value, ports) else { break };
             let step =
                 Step { key: kv.key.clone(), guard: kv.mod_revision, value: Some(value.into()), lease: 0 };
             if step.is_done(Some(&kv)) || self.send(&guarded(&step))?.succeeded {

@@ -1,5 +1,7 @@
 //! `graven-disk qualify`: runs the phases in order and collects their results in one report.
 
+mod phases;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -10,14 +12,15 @@ use bench::measure::{
 };
 use clap::Args;
 
-use crate::commit::{self, Knee, TestLog};
+use crate::commit;
 use crate::document::{Document, Ending};
-use crate::phase::{Context, Cost, Settings, Target, Thresholds, log_method};
+use crate::phase::{Context, Settings, Target, Thresholds, log_method};
 use crate::report::{self, Outputs};
 use crate::stall_monitor::StallMonitor;
 use crate::terminal::time_text;
 use crate::verdict::rules::P99_US;
 use crate::{Outcome, check, disturb, environment, matrix, overtime, predict, recipes, verdict};
+use phases::{Phase, Session, verdict_plan};
 
 /// The duration of a run with `--quick`.
 const QUICK: Duration = Duration::from_secs(60);
@@ -226,17 +229,6 @@ pub(crate) fn phases_help() -> String {
     text
 }
 
-// The list of phases, and the state that passes from one to the next.
-
-struct Phase {
-    /// The name that `--phases` accepts.
-    name: &'static str,
-    about: &'static str,
-    cost: fn(&Settings) -> Cost,
-    /// Runs the phase and stores its result in the session's document.
-    run: fn(&mut Session) -> Result<()>,
-}
-
 /// All phases, in the order in which they run. A phase may use the results of earlier ones.
 const PHASES: &[Phase] = &[
     Phase {
@@ -323,66 +315,6 @@ const PHASES: &[Phase] = &[
         },
     },
 ];
-
-/// Half the time of `check`, because the earlier phases use up credit and look for stalls.
-fn verdict_plan(settings: &Settings) -> check::Plan {
-    let time =
-        settings.scaled(Duration::from_secs(30)).clamp(Duration::from_secs(3), Duration::from_secs(3600));
-    check::Plan { nodes: settings.target.nodes(), time, method: settings.method }
-}
-
-struct Session {
-    /// Created by the first phase that needs it. Declared first so that it drops before the work directory.
-    log: Option<TestLog>,
-    context: Context,
-    stalls: StallMonitor,
-    document: Document,
-    /// The cached result of the log's own sync-method probe.
-    probed: Option<wal::Method>,
-    /// Time zero of every series.
-    started: Instant,
-}
-
-impl Session {
-    fn new(context: Context, stalls: StallMonitor, document: Document) -> Session {
-        Session { log: None, context, stalls, document, probed: None, started: Instant::now() }
-    }
-
-    /// Runs `phase`, unless the user has interrupted the run.
-    fn run(&mut self, phase: &Phase) -> Result<()> {
-        self.context.stop.check()?;
-        bench::measure::note(format_args!("{}: {}", phase.name, phase.about));
-        (phase.run)(self)
-    }
-
-    /// Closes the test log, removes the work directory and returns the results.
-    fn finish(self) -> Document {
-        self.document
-    }
-
-    /// Calls `phase` with the test log and with the knee, if an earlier phase found one.
-    fn with_log<T>(&mut self, phase: fn(&Context, &mut TestLog, Option<Knee>) -> Result<T>) -> Result<T> {
-        if self.log.is_none() {
-            let method = self.method();
-            self.log = Some(TestLog::create(self.context.dir.scratch_dir("log")?, method, self.started)?);
-        }
-        let knee = self.document.commit.as_ref().and_then(|commit| commit.knee);
-        phase(&self.context, self.log.as_mut().expect("created above"), knee)
-    }
-
-    /// The sync method of all phases: the user's choice, else the matrix's, else that of the log's own probe.
-    fn method(&mut self) -> wal::Method {
-        if self.context.settings.method != wal::Method::Auto {
-            return self.context.settings.method;
-        }
-        let picked = self.document.matrix.as_ref().and_then(|matrix| matrix.picked.as_ref());
-        if let Some(method) = picked.and_then(matrix::ProbePick::method) {
-            return method;
-        }
-        let dir = self.context.dir.path();
-        *self.probed.get_or_insert_with(|| wal::probe(dir, &wal::OsIo::new(), Instant::now).picked)
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -9,6 +9,8 @@
 //!
 //! ```
 
+mod script;
+
 use std::io::IsTerminal;
 
 use api::etcdserverpb as pb;
@@ -26,6 +28,7 @@ use crate::cli::{
 use crate::ctl::client::Retry;
 use crate::ctl::print::Output;
 use crate::ctl::session::Session;
+use script::{Part, Script, invalid};
 
 pub(super) static TXN: Command = Command {
     usage: "txn [options]",
@@ -209,122 +212,71 @@ fn scan_compare(text: &[u8]) -> (Vec<u8>, String, Vec<u8>, bool) {
     }
 }
 
-// The input of `txn`: three parts with one entry per line. An empty line ends each part.
-//
-// Native mode is more lenient: a quoted value may span lines, and a file may omit the last empty line and trailing
-// empty parts. Interactive input must end every part with an empty line; there, end of input cancels the txn.
+#[cfg(test)]
+mod script_tests {
+    use std::io::Cursor;
 
-/// The part of a script, which determines the quoting rules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
-    /// Go's double quotes and backquotes, at any position.
-    Comparisons,
-    /// Shell quotes, at the start of a word.
-    Requests,
-}
+    use super::*;
 
-pub(super) struct Script {
-    lines: Lines,
-    mode: Mode,
-    /// Whether end of input also ends the remaining parts.
-    may_end_early: bool,
-    /// The number of the last line read, starting at 1.
-    number: usize,
-    has_ended: bool,
-}
-
-impl Script {
-    pub(super) fn new(lines: Lines, mode: Mode, is_interactive: bool) -> Script {
-        let may_end_early = mode == Mode::Native && !is_interactive;
-        Script { lines, mode, may_end_early, number: 0, has_ended: false }
+    /// The entries of the three parts.
+    fn read(text: &str, mode: Mode, is_interactive: bool) -> Result<[Vec<String>; 3], Exit> {
+        let lines = Lines::of(Cursor::new(text.as_bytes().to_vec()), mode);
+        let mut script = Script::new(lines, mode, is_interactive);
+        let keep = |entry: &[u8]| Ok(String::from_utf8_lossy(entry).into_owned());
+        Ok([
+            script.part(Part::Comparisons, keep)?,
+            script.part(Part::Requests, keep)?,
+            script.part(Part::Requests, keep)?,
+        ])
     }
 
-    /// Reads the entries up to the next empty line, and parses each immediately.
-    pub(super) fn part<T>(
-        &mut self,
-        part: Part,
-        parse: impl Fn(&[u8]) -> Result<T, Exit>,
-    ) -> Result<Vec<T>, Exit> {
-        let mut parsed = Vec::new();
-        while !self.has_ended {
-            let Some(line) = self.line()? else {
-                if !self.may_end_early {
-                    return Err(invalid("EOF"));
-                }
-                if part == Part::Comparisons {
-                    return Err(invalid(
-                        "EOF: requests are missing: they come after the comparisons and an empty line",
-                    ));
-                }
-                self.has_ended = true;
-                break;
-            };
-            if line.trim_ascii().is_empty() {
-                break;
-            }
-            let entry = if self.mode == Mode::Native { self.join_quoted_lines(part, line)? } else { line };
-            parsed.push(parse(entry.trim_ascii())?);
+    #[test]
+    fn a_file_may_omit_trailing_empty_parts() {
+        let expected = Ok([vec!["c".to_owned()], vec!["put k v".to_owned()], Vec::new()]);
+        for text in [
+            "c\n\nput k v\n\n\n",
+            "c\n\nput k v\n\n",
+            "c\n\nput k v\n",
+            "c\n\nput k v",
+            "c\r\n\r\nput k v\r\n",
+        ] {
+            assert_eq!(read(text, Mode::Native, false), expected, "{text:?}");
         }
-        Ok(parsed)
-    }
-
-    fn line(&mut self) -> Result<Option<Vec<u8>>, Exit> {
-        self.number += 1;
-        self.lines.next().map_err(invalid)
-    }
-
-    /// Appends further lines to `entry` until no quote is open.
-    fn join_quoted_lines(&mut self, part: Part, mut entry: Vec<u8>) -> Result<Vec<u8>, Exit> {
-        let first = self.number;
-        let mut open = open_quote(part, None, &entry);
-        while let Some(quote) = open {
-            if entry.ends_with(b"\r") {
-                entry.pop();
-            }
-            if quote == b'"' && entry.iter().rev().take_while(|&&byte| byte == b'\\').count() % 2 == 1 {
-                return Err(invalid(format!("line {}: a backslash can't end a line in quotes", self.number)));
-            }
-            // Inside double quotes, a newline must be a Go escape sequence.
-            entry.extend_from_slice(if quote == b'"' { b"\\n" } else { b"\n" });
-            let Some(line) = self.line()? else {
-                return Err(invalid(format!("line {first}: a quote is opened and never closed")));
-            };
-            open = open_quote(part, open, &line);
-            entry.extend_from_slice(&line);
-        }
-        Ok(entry)
-    }
-}
-
-/// The quote that is open after `line`, given the one that was open before it.
-fn open_quote(part: Part, mut open: Option<u8>, line: &[u8]) -> Option<u8> {
-    let mut begins_word = true;
-    let mut bytes = line.iter().copied();
-    while let Some(byte) = bytes.next() {
-        match open {
-            Some(b'"') if byte == b'\\' => {
-                bytes.next();
-            }
-            Some(quote) => {
-                if byte == quote {
-                    (open, begins_word) = (None, true);
-                }
-            }
-            None => {
-                let opens = match part {
-                    Part::Comparisons => matches!(byte, b'"' | b'`'),
-                    Part::Requests => begins_word && matches!(byte, b'"' | b'\''),
-                };
-                open = opens.then_some(byte);
-                begins_word = byte.is_ascii_whitespace();
-            }
+        for text in ["", "c", "c\n"] {
+            assert!(
+                read(text, Mode::Native, false).unwrap_err().text.contains("requests are missing"),
+                "{text:?}"
+            );
         }
     }
-    open
-}
 
-fn invalid(why: impl std::fmt::Display) -> Exit {
-    Exit::new(Code::InvalidInput, why)
+    #[test]
+    fn interactive_input_must_end_every_part() {
+        for (mode, is_interactive) in [(Mode::Native, true), (Mode::Etcd, false)] {
+            assert_eq!(read("c\n\nput k v\n\n", mode, is_interactive), Err(invalid("EOF")));
+            assert!(read("c\n\nput k v\n\n\n", mode, is_interactive).is_ok());
+        }
+    }
+
+    #[test]
+    fn quoted_values_may_span_lines() {
+        let text = "val(\"k\") = \"a\r\n\r\nb\"\nval(\"k\") != `x\n y`\n\nput k \"1\n2\" \nput j 'it\n\n\"s'\nput it's \"x\"y\n\n";
+        let [comparisons, requests, _] = read(text, Mode::Native, false).unwrap();
+        assert_eq!(comparisons, ["val(\"k\") = \"a\\n\\nb\"", "val(\"k\") != `x\n y`"]);
+        assert_eq!(requests, ["put k \"1\\n2\"", "put j 'it\n\n\"s'", "put it's \"x\"y"]);
+        for (text, says) in [
+            ("\nput k \"open\n\nput j v\n", "line 2: a quote is opened and never closed"),
+            ("\nput k \"a\\\nb\"\n", "line 2: a backslash can't end a line in quotes"),
+        ] {
+            assert_eq!(read(text, Mode::Native, false), Err(invalid(says)), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn etcd_mode_treats_each_line_as_an_entry() {
+        let [_, requests, _] = read("\nput k \"1\n2\"\n\n\n", Mode::Etcd, false).unwrap();
+        assert_eq!(requests, ["put k \"1", "2\""]);
+    }
 }
 
 #[cfg(test)]
@@ -409,72 +361,5 @@ mod tests {
         ] {
             assert_eq!(parse(line).unwrap_err(), invalid(expected), "{line}");
         }
-    }
-}
-
-#[cfg(test)]
-mod script_tests {
-    use std::io::Cursor;
-
-    use super::*;
-
-    /// The entries of the three parts.
-    fn read(text: &str, mode: Mode, is_interactive: bool) -> Result<[Vec<String>; 3], Exit> {
-        let lines = Lines::of(Cursor::new(text.as_bytes().to_vec()), mode);
-        let mut script = Script::new(lines, mode, is_interactive);
-        let keep = |entry: &[u8]| Ok(String::from_utf8_lossy(entry).into_owned());
-        Ok([
-            script.part(Part::Comparisons, keep)?,
-            script.part(Part::Requests, keep)?,
-            script.part(Part::Requests, keep)?,
-        ])
-    }
-
-    #[test]
-    fn a_file_may_omit_trailing_empty_parts() {
-        let expected = Ok([vec!["c".to_owned()], vec!["put k v".to_owned()], Vec::new()]);
-        for text in [
-            "c\n\nput k v\n\n\n",
-            "c\n\nput k v\n\n",
-            "c\n\nput k v\n",
-            "c\n\nput k v",
-            "c\r\n\r\nput k v\r\n",
-        ] {
-            assert_eq!(read(text, Mode::Native, false), expected, "{text:?}");
-        }
-        for text in ["", "c", "c\n"] {
-            assert!(
-                read(text, Mode::Native, false).unwrap_err().text.contains("requests are missing"),
-                "{text:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn interactive_input_must_end_every_part() {
-        for (mode, is_interactive) in [(Mode::Native, true), (Mode::Etcd, false)] {
-            assert_eq!(read("c\n\nput k v\n\n", mode, is_interactive), Err(invalid("EOF")));
-            assert!(read("c\n\nput k v\n\n\n", mode, is_interactive).is_ok());
-        }
-    }
-
-    #[test]
-    fn quoted_values_may_span_lines() {
-        let text = "val(\"k\") = \"a\r\n\r\nb\"\nval(\"k\") != `x\n y`\n\nput k \"1\n2\" \nput j 'it\n\n\"s'\nput it's \"x\"y\n\n";
-        let [comparisons, requests, _] = read(text, Mode::Native, false).unwrap();
-        assert_eq!(comparisons, ["val(\"k\") = \"a\\n\\nb\"", "val(\"k\") != `x\n y`"]);
-        assert_eq!(requests, ["put k \"1\\n2\"", "put j 'it\n\n\"s'", "put it's \"x\"y"]);
-        for (text, says) in [
-            ("\nput k \"open\n\nput j v\n", "line 2: a quote is opened and never closed"),
-            ("\nput k \"a\\\nb\"\n", "line 2: a backslash can't end a line in quotes"),
-        ] {
-            assert_eq!(read(text, Mode::Native, false), Err(invalid(says)), "{text:?}");
-        }
-    }
-
-    #[test]
-    fn etcd_mode_treats_each_line_as_an_entry() {
-        let [_, requests, _] = read("\nput k \"1\n2\"\n\n\n", Mode::Etcd, false).unwrap();
-        assert_eq!(requests, ["put k \"1", "2\""]);
     }
 }
