@@ -6,29 +6,18 @@
 pub(super) mod defragment;
 mod freed_bytes;
 
-use std::fmt;
-
 use super::{Store, StoreEvent};
 
 /// Why a compaction is rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompactError {
     /// The revision is at or below the compact revision.
+    #[error("required revision has been compacted")]
     Compacted,
     /// The revision is above the current revision.
+    #[error("required revision is a future revision")]
     Future,
 }
-
-impl fmt::Display for CompactError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Compacted => "required revision has been compacted",
-            Self::Future => "required revision is a future revision",
-        })
-    }
-}
-
-impl std::error::Error for CompactError {}
 
 /// The result of one slice of compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
