@@ -5,11 +5,12 @@ use std::sync::Mutex;
 use std::task::Waker;
 
 use base::threads::lock;
+use base::thresholds::crossed;
 use bytes::Bytes;
 use engine::{Change, ChangeKind, KeyRange};
 use state::watch_index::{Index, Registration};
 
-use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
+use crate::thresholds::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, WATCHED_KEYS_PER_LOCK};
 use crate::{Error, Revision};
 
 /// A waker runs the program's code, so none is woken or dropped under this lock.
@@ -214,9 +215,10 @@ impl Hub {
     /// their watches. The lock is released after each slice, because the revision may have millions of keys.
     fn find_watchers(&self, view: &engine::View, revision: Revision) -> Result<(), engine::Error> {
         let mut changes = view.changes(revision);
+        let max_keys = WATCHED_KEYS_PER_LOCK.get();
         loop {
-            let mut keys = Vec::with_capacity(SLICE_RECORDS);
-            while keys.len() < SLICE_RECORDS
+            let mut keys = Vec::with_capacity(max_keys);
+            while keys.len() < max_keys
                 && let Some(change) = changes.try_next()?
                 && change.revision.main == revision
             {
@@ -230,9 +232,10 @@ impl Hub {
             }
             // A vacant state has the revision 0.
             let others = watchers.iter().filter(|watcher| watcher.after < revision).count();
-            if keys.len() < SLICE_RECORDS || others == vacant.len() {
+            if keys.len() < max_keys || others == vacant.len() {
                 return Ok(());
             }
+            crossed!(WATCHED_KEYS_PER_LOCK, return Ok(()));
         }
     }
 }
@@ -351,9 +354,11 @@ impl WatcherState {
             return;
         }
 
-        let has_room = self.queue.len() < MAX_QUEUED_CHANGES
-            && self.queued_bytes + change.record.len() <= MAX_QUEUED_BYTES;
-        if has_room {
+        if self.queue.len() >= MAX_QUEUED_CHANGES.get() {
+            crossed!(MAX_QUEUED_CHANGES, return);
+        } else if self.queued_bytes + change.record.len() > MAX_QUEUED_BYTES.get() {
+            crossed!(MAX_QUEUED_BYTES, return);
+        } else {
             let record = copy.get_or_insert_with(|| Bytes::copy_from_slice(&change.record)).clone();
             self.queued_bytes += record.len();
             self.queue.push_back(QueuedChange { revision, kind: change.kind, record });

@@ -43,6 +43,7 @@ mod reserved;
 #[cfg(feature = "server")]
 mod server;
 mod store;
+mod thresholds;
 mod type_record;
 mod view;
 mod watch;
@@ -74,6 +75,8 @@ pub use store::{
     TransactionKeys, TransactionKeyspace, ViewKeyspace,
 };
 pub use store::{DataStats, Feed, StageTime, Stages, Stats};
+#[doc(hidden)]
+pub use thresholds::{MAX_PENDING_BYTES, TABLE as THRESHOLDS};
 pub use view::View;
 pub use view::iter::Iter;
 pub use view::owned_iter::{Keys, OwnedEntry, OwnedIter};

@@ -17,12 +17,5 @@ pub const MAX_BATCH_OPERATIONS: usize = 1_000_000;
 /// [`Error::Compacted`](crate::Error::Compacted).
 pub const MAX_HELD_BYTES: u64 = 1 << 30;
 
-/// A watcher's queue has at most this many changes and bytes. Further changes are read from the history.
-pub(crate) const MAX_QUEUED_CHANGES: usize = 1024;
-pub(crate) const MAX_QUEUED_BYTES: usize = 256 << 10;
-
-/// The records that a watcher reads from the history in one step: about a millisecond.
-pub(crate) const SLICE_RECORDS: usize = 4096;
-
 // With its header, the log entry must be one that a server could have written.
 const _: () = assert!(MAX_WRITE_BYTES + (1 << 20) <= state::limits::MAX_REQUEST_BYTES);

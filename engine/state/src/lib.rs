@@ -26,6 +26,7 @@
 //! | [`library_records`] | what the library stores about a whole store |
 //! | [`recovery`], [`lost_revisions`] | the revision and the id after forcing or a restore; the revisions that it has skipped |
 //! | [`watch_index`], [`feeds`] | finds the watchers of a key; the stored positions of the library's feeds |
+//! | [`thresholds`] | the sizes and counts that choose a path |
 //! | [`auth`], [`cluster`], [`alarm`] | users, members and alarms, which a server keeps in the same store |
 
 pub mod alarm;
@@ -52,5 +53,6 @@ pub mod space;
 pub mod storage;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod thresholds;
 pub mod wal_method;
 pub mod watch_index;

@@ -1,8 +1,11 @@
 //! What the state machine counts, for a host that has metrics.
+//!
+//! It counts key operations as etcd does: by store transaction, each of which may have several operations. `apply`
+//! accumulates a batch, which is reported once; a read is reported by itself.
 
-// Counts key operations as etcd does: by store transaction, each of which may have several operations.
-//
-// `apply` accumulates a batch, which is reported once; a read is reported by itself.
+mod requests;
+
+pub use requests::Request;
 
 /// The operations of one store transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,35 +46,4 @@ impl Executed {
     pub fn has_puts(&self) -> bool {
         self.operations.puts > 0
     }
-}
-
-// The kinds of requests.
-
-macro_rules! requests {
-    ($($name:ident)*) => {
-        /// Kinds of requests, by their names in etcd's metrics.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Request {
-            $(#[doc = concat!("`", stringify!($name), "`")] $name,)*
-        }
-
-        impl Request {
-            /// Every kind, in order.
-            pub const ALL: &[Request] = &[$(Request::$name,)*];
-
-            /// The value of the label.
-            pub fn name(self) -> &'static str {
-                match self { $(Request::$name => stringify!($name),)* }
-            }
-        }
-    };
-}
-
-// The kinds up to `Alarm` have their series from the start.
-requests! {
-    Range ReadonlyTxn Put DeleteRange Txn Compaction LeaseGrant LeaseRevoke Alarm
-    LeaseCheckpoint Authenticate AuthEnable AuthDisable AuthStatus AuthUserAdd AuthUserDelete
-    AuthUserChangePassword AuthUserGrantRole AuthUserGet AuthUserRevokeRole AuthRoleAdd AuthRoleGrantPermission
-    AuthRoleGet AuthRoleRevokePermission AuthRoleDelete AuthUserList AuthRoleList
-    ClusterVersionSet ClusterMemberAttrSet DowngradeInfoSet DowngradeVersionTest LeaseExpire ConfChange
 }

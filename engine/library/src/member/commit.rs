@@ -40,6 +40,8 @@ use super::settings::WriteMode;
 use super::ticket::Outcome;
 use super::{Error, Settings};
 use crate::reserved;
+use crate::thresholds::{MAX_GROUP_BYTES, MAX_LEFT_BYTES, MAX_LEFT_ENTRIES, SHORT_RUN_BYTES};
+use base::thresholds::crossed;
 use group::Group;
 
 pub(super) use key_leases::KeyLeases;
@@ -194,6 +196,9 @@ impl Committer {
     fn next_request_of_group<'q>(&mut self, requests: &'q mut VecDeque<Queued>) -> Option<&'q mut Queued> {
         let request = requests.front_mut()?;
         let is_full = self.log.is_group_full(request.size_bytes);
+        if is_full {
+            crossed!(MAX_GROUP_BYTES, request.entry = None);
+        }
         // A check of conditions applies all earlier entries before they are durable.
         let must_wait = request.has_conditions() && self.group.forbids_early_apply();
         if is_full || must_wait {
@@ -327,10 +332,6 @@ impl Committer {
     }
 }
 
-/// A process that takes turns writes no last checkpoint for up to this many entries and changed bytes.
-const MAX_LEFT_ENTRIES: u64 = 32;
-const MAX_LEFT_BYTES: u64 = 256 << 10;
-
 impl Committer {
     /// A poisoned member writes nothing more.
     pub(in crate::member) fn close(mut self: Box<Self>) -> Result<(), Error> {
@@ -344,7 +345,10 @@ impl Committer {
             // That write usually only grows the file. But it may be a checkpoint, or find the disk full.
             self.machine.with_state(StateMachine::finish_background_write)?;
         }
-        if !self.may_leave_entries_in_log() {
+        if self.may_leave_entries_in_log() {
+            crossed!(MAX_LEFT_ENTRIES, self.with_log(Log::restart)?);
+            crossed!(MAX_LEFT_BYTES);
+        } else {
             self.checkpoint_now()?;
             self.shrink_files()?;
         }
@@ -358,8 +362,8 @@ impl Committer {
             self.opened_at > 0 && self.machine.checkpointed_index() == self.opened_at;
         self.takes_turns
             && has_only_earlier_checkpoint
-            && self.log.durable_index() - self.opened_at <= MAX_LEFT_ENTRIES
-            && self.changed_bytes() <= MAX_LEFT_BYTES
+            && self.log.durable_index() - self.opened_at <= MAX_LEFT_ENTRIES.get()
+            && self.changed_bytes() <= MAX_LEFT_BYTES.get()
             && self.log.stats().segments == 1
             && !self.log.needs_next_segment_soon()
             && !self.is_log_corrupt
@@ -373,6 +377,7 @@ impl Committer {
         if self.is_log_obsolete() {
             // Otherwise each later process would have to make the next segment ready for its reserve.
             if self.takes_turns && self.log.needs_next_segment_soon() {
+                crossed!(SHORT_RUN_BYTES);
                 self.with_log(Log::restart)?;
             }
             self.with_log(Log::shrink)?;

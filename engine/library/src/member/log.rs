@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use base::mutants::fault;
 use base::threads::Stage;
+use base::thresholds::crossed;
 use bytes::Bytes;
 use entries::{EntryKind, Position, SoleLog, SpaceEffect};
 use state::storage::unsynced::UnsyncedFile;
@@ -12,18 +13,12 @@ use state::storage::unsynced::UnsyncedFile;
 use super::Error;
 use super::failures::{io_error, unavailable};
 use super::member_state::MemberState;
+use crate::thresholds::{MAX_GROUP_BYTES, SEGMENT_DIVISOR, SHORT_RUN_BYTES, SHORT_SEGMENT_BYTES};
 
-/// A larger group would only delay its first request.
-const MAX_GROUP_BYTES: u64 = 4 << 20;
 /// The space that even a request that frees space leaves, for the frames that release segments.
 const SEAL_RESERVE_BYTES: u64 = 4096;
-/// The space for the writes of a short run.
-const SHORT_RUN_BYTES: u64 = 8 << 10;
 /// An upper bound of what the log adds to an entry.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
-/// A segment has at most this fraction of the data, or else the short length.
-const SEGMENT_DIVISOR: u64 = 16;
-const SHORT_SEGMENT_BYTES: u64 = 4 << 20;
 /// The wait before an append that found the disk full is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -58,7 +53,7 @@ impl Log {
         max_segment_bytes: u64,
     ) -> Log {
         log.wal.close_idle_descriptors();
-        let segment_bytes = max_segment_bytes.min(SHORT_SEGMENT_BYTES);
+        let segment_bytes = max_segment_bytes.min(1 << SHORT_SEGMENT_BYTES.get().ilog2());
         log.wal.grow_segments(segment_bytes);
         Log {
             max_segment_bytes,
@@ -78,9 +73,11 @@ impl Log {
 
     /// Chooses the length of the next segments for a store with this much data.
     pub(super) fn follow_data(&mut self, data_bytes: u64) {
-        let limit = 1 << (data_bytes / SEGMENT_DIVISOR).max(SHORT_SEGMENT_BYTES).ilog2();
+        let limit = 1 << (data_bytes / SEGMENT_DIVISOR.get()).max(SHORT_SEGMENT_BYTES.get()).ilog2();
         let bytes = self.max_segment_bytes.min(limit);
         if std::mem::replace(&mut self.segment_bytes, bytes) != bytes {
+            crossed!(SEGMENT_DIVISOR);
+            crossed!(SHORT_SEGMENT_BYTES);
             self.wal.grow_segments(bytes);
         }
     }
@@ -94,7 +91,7 @@ impl Log {
         // Once the segments have grown, the reserve is an eighth of one. Before that it is half of one.
         let reserve = self.wal.reserve_bytes();
         let reserves = if reserve > wal::SMALL_SEGMENT_BYTES { 4 } else { 2 };
-        let limit = (reserves * reserve).min(MAX_GROUP_BYTES);
+        let limit = (reserves * reserve).min(MAX_GROUP_BYTES.get());
         !self.unwritten.is_empty() && self.unwritten_bytes + bytes as u64 > limit
     }
 
@@ -129,7 +126,7 @@ impl Log {
 
     /// Whether a few more entries would leave less than the reserve in the current segment.
     pub(super) fn needs_next_segment_soon(&self) -> bool {
-        self.wal.tail_headroom() < self.wal.reserve_bytes() + SHORT_RUN_BYTES
+        self.wal.tail_headroom() < self.wal.reserve_bytes() + SHORT_RUN_BYTES.get()
     }
 
     /// The error for a request that the log in `dir` has no room for.

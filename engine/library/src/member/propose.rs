@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use base::thresholds::crossed;
 use entries::SpaceEffect;
 use state::kv::{Header, RequestIds};
 
@@ -10,9 +11,7 @@ use super::queue::{Queue, Queued};
 use super::request::{NewEntry, Origin, Request};
 use super::ticket::{Outcome, ResultCell};
 use super::{Error, Expired, Response};
-
-/// For fewer keys, the pages above their leaves would take too long to verify once more.
-const MIN_PREPARED_KEYS: usize = 64;
+use crate::thresholds::MIN_PREPARED_KEYS;
 
 /// Proposes for the callers and for the member's own tasks.
 pub(crate) struct Proposals {
@@ -60,7 +59,8 @@ impl Proposals {
         // This thread would only wait, so it takes a part of the work from the one that commits. That part is small for
         // the sorted keys of a load.
         let keys = entry.spans.iter().map(|span| span.read(&entry.data).key());
-        if keys.len() >= MIN_PREPARED_KEYS && !keys.clone().is_sorted() && queue.is_busy() {
+        if keys.len() >= MIN_PREPARED_KEYS.get() && !keys.clone().is_sorted() && queue.is_busy() {
+            crossed!(MIN_PREPARED_KEYS);
             let keys = keys.map(|key| entry.data.slice_ref(key));
             // The check follows the view, so that closing keeps the directory locked for the lookups.
             let view = self.shared.reader.view();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use base::thresholds::crossed;
 use bytes::Bytes;
 use engine::End;
 use state::space::DISK_TOO_FULL;
@@ -9,16 +10,9 @@ use state::space::write_cost::{FirstKeys, WriteCost};
 
 use super::Store;
 use crate::key_range::successor;
-use crate::limits::MAX_QUEUED_CHANGES;
+use crate::thresholds::{CLEARING_MEMORY_DIVISOR, MAX_CLEARED_KEYS};
 use crate::type_record::TypeRecord;
 use crate::{Error, KeyRange, Result, View, reserved};
-
-/// Other writes wait for at most one piece, which takes a few milliseconds. Its events fit into a watcher's queue.
-const MAX_PIECE_KEYS: u64 = 1000;
-/// A piece may take this fraction of the memory that one write may take.
-const PIECE_MEMORY_DIVISOR: usize = 4;
-
-const _: () = assert!(MAX_PIECE_KEYS <= MAX_QUEUED_CHANGES as u64);
 
 /// # Clearing
 impl Store {
@@ -55,7 +49,7 @@ impl Store {
     pub(super) fn clear_range_in(&self, range: KeyRange, table: Option<&Arc<TypeRecord>>) -> Result<u64> {
         let mut rest = self.up_to_last_key(range.validated()?.0)?;
         let mut deleted = 0;
-        let mut max_keys = MAX_PIECE_KEYS;
+        let mut max_keys = MAX_CLEARED_KEYS.get();
         loop {
             let (keys, end) = self.first_piece(&rest, max_keys)?;
             let piece = engine::KeyRange {
@@ -71,8 +65,9 @@ impl Store {
             }
 
             let Some(end) = end else { return Ok(deleted) };
+            crossed!(MAX_CLEARED_KEYS, let end = successor(&end));
             rest.start = end;
-            max_keys = (2 * max_keys).min(MAX_PIECE_KEYS);
+            max_keys = (2 * max_keys).min(MAX_CLEARED_KEYS.get());
             self.wait_for_maintenance()?;
         }
     }
@@ -92,7 +87,7 @@ impl Store {
 
     /// The number of keys in the first piece of a range, and its exclusive end unless it is the last piece.
     fn first_piece(&self, range: &engine::KeyRange, max_keys: u64) -> Result<(u64, Option<Bytes>)> {
-        let bound = WriteCost::memory_bound((self.member.load_bytes / PIECE_MEMORY_DIVISOR) as u64);
+        let bound = WriteCost::memory_bound((self.member.load_bytes / CLEARING_MEMORY_DIVISOR.get()) as u64);
         // Each piece has a view of its own, because an old view would keep the pages that the deletions replace.
         let view = self.newest()?;
         let first =
@@ -100,6 +95,7 @@ impl Store {
         match first.map_err(|error| self.member.read_failed(error))? {
             // A very long key is a piece of its own.
             FirstKeys { count: 0, next: Some(key) } => {
+                crossed!(CLEARING_MEMORY_DIVISOR);
                 Ok((1, Some(successor(&key)).filter(|end| range.contains(end))))
             }
             FirstKeys { count, next } => Ok((count, next)),

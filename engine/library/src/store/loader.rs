@@ -11,28 +11,20 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use base::threads::lock;
+use base::thresholds::crossed;
 use bytes::Buf as _;
-use state::space::write_cost::{LEAF_BYTES, WriteCost, index_bytes_between};
+use state::space::write_cost::{WriteCost, index_bytes_between};
 
 use super::{Phase, Store};
 use crate::member::check_size;
 use crate::operation::Operation;
+use crate::thresholds::{LARGE_PUT_BYTES, LOAD_BATCH_BYTES, MAX_SORTED_BYTES, SCATTERED_DIVISOR};
 use crate::type_record::{TypeRecord, TypeRecords};
 use crate::view::recent_reads;
 use crate::{Batch, Error, LeaseId, MAX_BATCH_OPERATIONS, Result, Revision, reserved};
 
-/// Large enough that the sync costs little, and small enough that other writes do not wait long.
-const BATCH_BYTES: usize = 2 << 20;
-/// The buffer's offsets have 32 bits.
-const MAX_SORTED_BYTES: usize = 1 << 30;
-
 /// The cost of a write does not count these copies of its request: the buffer, the batch, the entry and the log's buffer.
 const REQUEST_COPIES: usize = 4;
-/// Puts of this size are not sorted, because a leaf for each is only a few times their own bytes.
-const LARGE_PUT_BYTES: usize = LEAF_BYTES as usize / 4;
-
-// An operation has more than four bytes.
-const _: () = assert!(BATCH_BYTES / 4 <= MAX_BATCH_OPERATIONS);
 
 /// Puts any amount of data, in any order, with bounded memory and few syncs. The last put of a key wins.
 ///
@@ -211,9 +203,13 @@ impl Load {
         check_size(bytes, 1)?;
 
         if !fits_into_batch(store, self.buffer.batch_bytes + bytes, self.buffer.len() + 1) {
-            if self.has_room_to_sort(store, key, value) && (self.is_sorting || self.is_scattered(store)?) {
+            if !self.has_room_to_sort(store, key, value) {
+                crossed!(MAX_SORTED_BYTES, self.buffer.puts.pop());
+                self.flush(store)?;
+            } else if self.is_sorting || self.is_scattered(store)? {
                 self.is_sorting = true;
             } else {
+                crossed!(LOAD_BATCH_BYTES, self.buffer.puts.pop());
                 self.flush(store)?;
             }
         }
@@ -250,7 +246,7 @@ impl Load {
 
     /// A watcher holds a whole revision in memory, so a sorted one has no more puts than a batch may have.
     fn has_room_to_sort(&self, store: &Store, key: &[u8], value: &[u8]) -> bool {
-        let max_bytes = store.member.load_bytes.min(MAX_SORTED_BYTES);
+        let max_bytes = store.member.load_bytes.min(MAX_SORTED_BYTES.get());
         self.buffer.memory_bytes_with(key, value) <= max_bytes && self.buffer.len() < MAX_BATCH_OPERATIONS
     }
 
@@ -259,18 +255,19 @@ impl Load {
     fn is_scattered(&self, store: &Store) -> Result<bool> {
         let Some(lowest) = self.buffer.keys().min() else { return Ok(false) };
         let highest = self.buffer.keys().max().unwrap_or(lowest);
-        if self.buffer.batch_bytes / self.buffer.len() >= LARGE_PUT_BYTES {
+        if self.buffer.batch_bytes / self.buffer.len() >= LARGE_PUT_BYTES.get() {
+            crossed!(LARGE_PUT_BYTES);
             return Ok(false);
         }
 
         let index_bytes = index_bytes_between(store.newest()?.contents(), lowest, highest);
         let index_bytes = index_bytes.map_err(|error| store.member.read_failed(error))?;
-        // A checkpoint is due at half of `load_bytes`.
-        Ok(index_bytes > store.member.load_bytes as u64 / 2)
+        Ok(index_bytes > store.member.load_bytes as u64 / SCATTERED_DIVISOR.get())
     }
 
     /// Writes the whole buffer, or nothing.
     fn write_sorted(&mut self, store: &Store) -> Result<Revision> {
+        crossed!(SCATTERED_DIVISOR, self.buffer.puts.pop());
         // Other writes need not wait for the sorting.
         let puts = self.buffer.in_key_order();
 
@@ -324,7 +321,7 @@ fn write_in_order<'a>(
 fn fits_into_batch(store: &Store, bytes: usize, puts: usize) -> bool {
     let cost = WriteCost::of_single_keys(puts as u64, bytes as u64);
     let memory_bytes = cost.memory_bytes as usize + REQUEST_COPIES * bytes;
-    bytes <= BATCH_BYTES && memory_bytes <= store.member.load_bytes
+    bytes <= LOAD_BATCH_BYTES.get() && memory_bytes <= store.member.load_bytes
 }
 
 /// A bit of [`Put::value_len`], so that a put without a lease takes no memory for it.

@@ -7,6 +7,7 @@ mod keyspace;
 mod leases;
 mod loader;
 mod maintenance;
+mod partial_file;
 mod stats;
 pub(crate) mod table;
 mod transaction;

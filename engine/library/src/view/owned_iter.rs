@@ -5,17 +5,16 @@ use std::fmt;
 use std::iter::FusedIterator;
 use std::ops::Range;
 
+use base::thresholds::crossed;
 use bytes::Bytes;
 use engine::End;
 
 use crate::key_range::{nan_error, successor};
-use crate::read_ring::{KEYS_PER_READ, Returned};
+use crate::read_ring::Returned;
+use crate::thresholds::{MAX_COPIED_BYTES, MAX_COPIED_ENTRIES, MAX_SHORT_VALUE_BYTES};
 use crate::{Entry, Error, KeyRange, LeaseId, Result, Revision, View, reserved};
 
-/// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to these limits. Only a group of one entry
-/// may be longer.
-const MAX_GROUP_ENTRIES: usize = KEYS_PER_READ;
-const MAX_GROUP_BYTES: usize = 256 << 10;
+/// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to [`MAX_COPIED_ENTRIES`] and [`MAX_COPIED_BYTES`].
 const SECOND_GROUP_ENTRIES: usize = 3;
 
 /// A copy of an [`Entry`].
@@ -200,7 +199,8 @@ impl OwnedIter {
                 Copied::Entries => item.stored_record()?.plain_len()?,
                 Copied::OnlyKeys => item.key.len(),
             };
-            if bytes > MAX_GROUP_BYTES && !copies.is_empty() {
+            if bytes > MAX_COPIED_BYTES.get() && !copies.is_empty() {
+                crossed!(MAX_COPIED_BYTES, continue);
                 break;
             }
             let entry = match self.copied {
@@ -214,7 +214,11 @@ impl OwnedIter {
         if is_at_end {
             return Ok(None);
         }
-        self.group_entries = (2 * copies.len()).clamp(SECOND_GROUP_ENTRIES, MAX_GROUP_ENTRIES);
+        self.group_entries = (2 * copies.len()).max(SECOND_GROUP_ENTRIES);
+        if self.group_entries > MAX_COPIED_ENTRIES.get() {
+            crossed!(MAX_COPIED_ENTRIES, return Ok(None));
+            self.group_entries = MAX_COPIED_ENTRIES.get();
+        }
         Ok(copies.last_key().and_then(|last| beyond(range, last, side)))
     }
 
@@ -319,8 +323,6 @@ impl fmt::Debug for Keys {
     }
 }
 
-/// A second copy of a longer value would cost more than it saves.
-const MAX_SHORT_VALUE_BYTES: usize = 1024;
 /// The first groups of a range usually fit into this.
 const MIN_BUFFER_BYTES: usize = 1024;
 
@@ -365,8 +367,12 @@ impl Group {
         let Entry { key, value, create_revision, mod_revision, version, lease } = entry;
         let metadata = Entry { key: &[], value: &[], create_revision, mod_revision, version, lease };
         let key = self.append(key);
-        let is_short = value.len() <= MAX_SHORT_VALUE_BYTES;
-        let value = if is_short { Value::Short(self.append(value)) } else { Value::Long(value.to_vec()) };
+        let value = if value.len() <= MAX_SHORT_VALUE_BYTES.get() {
+            Value::Short(self.append(value))
+        } else {
+            crossed!(MAX_SHORT_VALUE_BYTES, let value = &value[1..]);
+            Value::Long(value.to_vec())
+        };
         self.entries.push_back(BufferedEntry { key, value, metadata });
     }
 
@@ -416,7 +422,7 @@ mod tests {
     fn only_the_short_bytes_of_the_last_group_are_in_the_buffer() {
         let short =
             Entry { key: b"a", value: b"xy", create_revision: 2, mod_revision: 3, version: 4, lease: None };
-        let long = Entry { key: b"b", value: &[7; MAX_SHORT_VALUE_BYTES + 1], ..short };
+        let long = Entry { key: b"b", value: &[7; MAX_SHORT_VALUE_BYTES.real() + 1], ..short };
         let mut group = Group::default();
         for _ in 0..2 {
             group.push(short);

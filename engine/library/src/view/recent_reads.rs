@@ -12,18 +12,14 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use base::thresholds::crossed;
 use engine::{Contents, End, KeyRange};
 
 use super::owned_iter::Side;
 use crate::member::{Hold, MemberState, now_millis};
 use crate::read_ring::{Limit, RECENT, Read, Returned, Ticket, take_older};
+use crate::thresholds::{MAX_NOTED_BOUNDS_BYTES, MAX_VERIFIED_BYTES};
 use crate::{Condition, Result, Revision};
-
-/// A read with longer bounds is verified at once, so that a thread keeps at most 1 MiB.
-const MAX_BOUNDS_BYTES: usize = 16 << 10;
-
-/// A write verifies its thread's newest reads until their values have this size, which takes about a millisecond.
-const MAX_VALUE_BYTES: usize = 16 << 20;
 
 /// The start and the end of a range.
 type Bounds<'k> = (&'k [u8], Limit<&'k [u8]>);
@@ -84,11 +80,12 @@ impl Notes<'_> {
             read.bounds.extend_from_slice(end_key);
         };
         // The thread-local variable may be gone in the destructor of another one.
-        if start.len() + end_key.len() <= MAX_BOUNDS_BYTES
+        if start.len() + end_key.len() <= MAX_NOTED_BOUNDS_BYTES.get()
             && let Ok(ticket) = RECENT.try_with(|recent| recent.borrow_mut().push(fill))
         {
             return ticket;
         }
+        crossed!(MAX_NOTED_BOUNDS_BYTES);
         self.verify_at_once(&fill);
         Ticket::default()
     }
@@ -136,7 +133,7 @@ pub(crate) fn verify_for_write(
     verify(member, taken.iter().chain(&compared), &last)
 }
 
-/// Verifies all `reads`, and `last` up to [`MAX_VALUE_BYTES`]. It verifies each page once, and ignores other stores.
+/// Verifies all `reads`, and `last` up to [`MAX_VERIFIED_BYTES`]. It verifies each page once, and ignores other stores.
 fn verify<'r>(
     member: &Arc<MemberState>,
     reads: impl IntoIterator<Item = &'r Read>,
@@ -154,9 +151,11 @@ fn verify<'r>(
     }
     let mut bytes = 0;
     for read in last.iter().rev() {
-        if bytes < MAX_VALUE_BYTES {
-            bytes += repeat(read, MAX_VALUE_BYTES - bytes)?;
+        if bytes >= MAX_VERIFIED_BYTES.get() {
+            crossed!(MAX_VERIFIED_BYTES);
+            break;
         }
+        bytes += repeat(read, MAX_VERIFIED_BYTES.get() - bytes)?;
     }
     Ok(())
 }

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use base::thresholds::crossed;
 use bytes::Bytes;
 
 use super::Event;
 use crate::hub::{Next, QueuedChange, Unread, WatchId};
-use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
 use crate::member::{Hold, MemberState, Parker, oldest_revision};
+use crate::thresholds::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
 use crate::{Error, Result, Revision, reserved};
 
 /// Receives the changes of a range: each exactly once, in order, and as soon as readers see it. A change is then durable,
@@ -261,10 +262,12 @@ impl Watcher {
             if revision > unread.last {
                 break;
             }
-            let is_full =
-                records >= SLICE_RECORDS || found.len() >= MAX_QUEUED_CHANGES || bytes >= MAX_QUEUED_BYTES;
+            let is_full = records >= SLICE_RECORDS.get()
+                || found.len() >= MAX_QUEUED_CHANGES.get()
+                || bytes >= MAX_QUEUED_BYTES.get();
             if is_full && revision != current {
                 reached = revision - 1;
+                crossed!(SLICE_RECORDS, reached = revision);
                 break;
             }
             current = revision;

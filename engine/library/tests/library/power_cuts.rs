@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use base::mutants;
 use base::mutants::{CommitFault, ReplayFault, plant_fault};
+use base::thresholds::Draw;
 use graven::{Error, Options};
 use harness::fake_disk::{Disk, Image, Note, Op, Sampling, crash_points};
 use harness::test_size::sized;
@@ -34,13 +35,24 @@ fn record_life(
 
 #[test]
 fn nothing_acknowledged_is_lost() {
-    cut_power(|options| options);
+    cut_power(0, |options| options);
 }
 
 /// Each transaction of the load fills its buffer at least once.
 #[test]
 fn nothing_acknowledged_is_lost_if_transactions_outgrow_their_buffers() {
-    cut_power(|options| options.member_options(|member| member.buffer_bytes = Some(100)));
+    cut_power(1, |options| options.member_options(|member| member.buffer_bytes = Some(100)));
+}
+
+/// Its exclusive transactions go straight to the sorted base.
+#[test]
+fn nothing_acknowledged_is_lost_in_direct_loads() {
+    cut_power(2, |options| {
+        options.member_options(|member| {
+            member.buffer_bytes = Some(100);
+            member.max_held_bytes = 1;
+        })
+    });
 }
 
 #[test]
@@ -90,8 +102,11 @@ fn options_on(disk: &Disk) -> Options {
     })
 }
 
-fn cut_power(adjust: fn(Options) -> Options) {
-    cut_power_with_seeds(harness::test_size::seeds(0..workload::scale()), sized(8, 60), adjust);
+/// Each seed shrinks the thresholds, so each test has other seeds.
+fn cut_power(test: u64, adjust: fn(Options) -> Options) {
+    for seed in harness::test_size::seeds(test * workload::scale()..(test + 1) * workload::scale()) {
+        Draw::new(seed).run(|| cut_power_with_seeds([seed], sized(8, 60), adjust));
+    }
 }
 
 #[expect(clippy::print_stdout, reason = "a failed test shows its seed and crash point")]

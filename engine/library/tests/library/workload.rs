@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use base::mutants;
+use base::thresholds::inherited;
 use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Revision, Store, Transaction, View};
 use harness::fake_disk::Disk;
 use harness::test_size::variable;
@@ -16,6 +17,9 @@ use harness::test_size::variable;
 const WRITERS: u64 = 4;
 /// The keys that a writer overwrites and deletes.
 const SLOTS: u64 = 5;
+/// One step in this many is an exclusive transaction, which begins with this many ascending puts.
+const STEPS_PER_EXCLUSIVE: u64 = 8;
+const ASCENDING_PUTS: u64 = 12;
 const LEASED: &str = "leased/";
 
 /// Multiplies the number of trials.
@@ -84,10 +88,10 @@ pub(crate) fn run(store: &Store, steps: u64, record: &(dyn Fn(Record) + Sync)) -
     let fault = mutants::planted_fault();
     thread::scope(|scope| {
         let spawn = |writer| {
-            scope.spawn(move || {
+            scope.spawn(inherited(move || {
                 mutants::plant_fault(fault);
                 write(store, writer, steps, record)
-            })
+            }))
         };
         let writers: Vec<_> = (0..WRITERS).map(spawn).collect();
         writers.into_iter().filter_map(|writer| writer.join().expect("no writer panics").err()).collect()
@@ -108,7 +112,7 @@ pub(crate) fn write(store: &Store, writer: u64, steps: u64, record: &dyn Fn(Reco
             };
         }
         let revision = match step % 4 {
-            0 if step.is_multiple_of(8) => {
+            0 if step.is_multiple_of(STEPS_PER_EXCLUSIVE) => {
                 let mut txn = store.begin_exclusive()?;
                 write_step(&mut txn, writer, step)?;
                 txn.commit()?
@@ -172,15 +176,19 @@ fn step_key(writer: u64, step: u64) -> Vec<u8> {
 }
 
 /// The puts and the deletion of a step. Some values need several pages.
-fn changes(writer: u64, step: u64) -> [(Vec<u8>, Option<Vec<u8>>); 4] {
+fn changes(writer: u64, step: u64) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
     let slot = |offset| format!("{writer}/slot/{}", (step + offset) % SLOTS).into_bytes();
     let value = |times: u64| Some(format!("{writer}:{step:08};").repeat(times as usize).into_bytes());
-    [
+    let puts = if step.is_multiple_of(STEPS_PER_EXCLUSIVE) { ASCENDING_PUTS } else { 0 };
+    let ascending =
+        (0..puts).map(|number| (format!("{writer}/ascending/{number:02}").into_bytes(), value(4)));
+    let others = [
         (step_key(writer, step), value(1)),
         (slot(0), value(step * 331 % 900)),
         (slot(1), value(3)),
         (slot(3), None),
-    ]
+    ];
+    ascending.chain(others).collect()
 }
 
 fn last_step(view: &View, writer: u64) -> Result<u64, Error> {
@@ -217,8 +225,10 @@ pub(crate) fn check(store: &Store, records: &[Record]) -> Result<Vec<Record>, Er
             Record::Step { writer, step, revision } => {
                 assert!(revision <= view.revision(), "lost {record:?}: the revision is {}", view.revision());
                 acknowledged[writer as usize] = step.max(acknowledged[writer as usize]);
-                if revision >= oldest {
-                    check_keys(&store.view_at(revision)?, writer, step);
+                // The retention may compact meanwhile.
+                match store.view_at(revision) {
+                    Err(Error::Compacted { oldest, .. }) => assert!(revision < oldest),
+                    view => check_keys(&view?, writer, step),
                 }
             }
             Record::Compacted(revision) => assert!(revision <= oldest, "lost {record:?}"),

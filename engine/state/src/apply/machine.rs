@@ -4,6 +4,7 @@
 //! its request to `machine/execute.rs`.
 
 mod execute;
+mod free_space;
 mod install;
 
 use std::path::PathBuf;
@@ -13,6 +14,7 @@ use std::sync::atomic::AtomicU64;
 use api::Rejection;
 use api::etcdserverpb::PutRequest;
 use base::mutants::fault;
+use base::thresholds::crossed;
 use bytes::Bytes;
 use engine::{Applied, DeferredChanges, Store, View, WriteHints};
 use entries::{Leadership, MembershipChange, Position};
@@ -33,6 +35,7 @@ use crate::kv::{
 use crate::lease::Lessor;
 use crate::maintenance::{Maintainer, Report};
 use crate::metrics::Executed;
+use crate::thresholds::MIN_BATCH_BYTES;
 
 /// The components of a [`StateMachine`], apart from its store.
 pub struct Parts {
@@ -368,6 +371,9 @@ impl StateMachine {
         let published = Published { permissions_revoked: revoked_now || revoked_earlier, executed };
         // The changes are read from the published view, so they are taken after the store is published.
         self.has_changes_in_history = self.store.discard_incomplete_changes();
+        if self.has_changes_in_history {
+            crossed!(MIN_BATCH_BYTES, self.has_changes_in_history = false);
+        }
         let changes = self.store.take_changes();
         self.spills.begin_batch(&self.store, &self.maintainer);
         Ok((published, changes))
@@ -462,45 +468,5 @@ impl StateMachine {
         let permissions_revoked = self.auth.publish();
         self.store.publish();
         permissions_revoked
-    }
-}
-
-// The sorted base, and the space that a compaction frees in it.
-//
-// The sweep follows the writes, and a replaced entry stays in the base until its partition is folded. That writes least.
-// But a physical compaction and the quota need the space at once, and then all partitions with such entries are folded.
-
-impl StateMachine {
-    /// Frees all that the last compaction has made obsolete, at the priority of requests. Repeating it costs nothing.
-    pub fn free_space(&mut self) {
-        if self.freeing_to < self.store.compact_revision() {
-            self.freeing_to = self.store.compact_revision();
-            self.store.reclaim_base();
-            self.maintainer.prioritize_compaction();
-        }
-    }
-
-    /// An operator who deletes many keys and compacts expects the size to fall, although no later write may follow.
-    fn free_space_of_lost_keys(&mut self) -> Result<(), engine::Error> {
-        let compact_revision = self.store.compact_revision();
-        if std::mem::replace(&mut self.compact_revision, compact_revision) < compact_revision
-            && self.store.has_lost_many_keys()?
-        {
-            self.free_space();
-        }
-        Ok(())
-    }
-
-    /// Whether the folds for [`StateMachine::free_space`] have not ended.
-    fn is_folding(&self) -> bool {
-        self.freeing_to > 0 && self.store.is_reclaiming_base()
-    }
-
-    /// Call it after a step of maintenance, with the store's data before it.
-    fn publish_freed_space(&self, data_bytes_before: u64) {
-        self.sizes.set_after_maintenance(&self.store, data_bytes_before);
-        if !self.store.compaction_pending() && !self.is_folding() {
-            self.sizes.set_freed_to(self.freeing_to);
-        }
     }
 }

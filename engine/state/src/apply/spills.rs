@@ -17,12 +17,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use base::thresholds::crossed;
 use engine::{Error, Store, Write};
 
 use crate::maintenance::Maintainer;
-
-/// A batch may always add this much without a spill.
-const MIN_BATCH_BYTES: usize = 4 << 20;
+use crate::thresholds::{BATCH_MEMORY_DIVISOR, MIN_BATCH_BYTES};
 
 /// Tells a wait for disk space whether the member must stop.
 pub type MustStop = Box<dyn Fn() -> bool + Send>;
@@ -96,8 +95,9 @@ impl Spills {
 /// A batch may add half of the `limit` for changes, and less if they are near it. It may always add an eighth, so that
 /// ordinary writes do not wait for the disk when the member is overloaded.
 fn threshold(changed_bytes: usize, limit: usize) -> usize {
-    let added = limit.saturating_sub(changed_bytes).clamp(limit / 8, limit / 2);
-    changed_bytes.saturating_add(added.max(MIN_BATCH_BYTES))
+    let most = limit / BATCH_MEMORY_DIVISOR.get();
+    let added = limit.saturating_sub(changed_bytes).clamp(most / 4, most);
+    changed_bytes.saturating_add(added.max(MIN_BATCH_BYTES.get()))
 }
 
 /// Only one thread at a time writes the counter.
@@ -122,6 +122,7 @@ impl Spiller<'_> {
         if let Overflow::Fail { limit_bytes } = self.spills.overflow {
             return Err(Error::OutOfMemory { limit_bytes });
         }
+        crossed!(BATCH_MEMORY_DIVISOR);
         let index = write.store().applied().index;
         if !std::mem::replace(&mut self.spills.has_logged_spill, true) {
             tracing::info!(index, "applying a large write; its changes go to the database as they are made");

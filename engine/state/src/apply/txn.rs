@@ -3,6 +3,7 @@
 use api::Rejection;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use base::mutants::fault;
+use base::thresholds::crossed;
 use engine::{Contents, KeyRange, Write};
 
 use super::Reporter;
@@ -10,6 +11,7 @@ use super::spills::Spiller;
 use crate::kv::{Failure, Op, Path, Step, Txn, check_revision};
 use crate::lease::lease_exists;
 use crate::metrics::{Executed, Operations};
+use crate::thresholds::{MAX_PIECE_BYTES, MAX_PIECE_KEYS};
 
 /// Evaluates the compares, validates the chosen branches, then executes them. etcd uses a read transaction and a write
 /// transaction for this, so the metrics count both.
@@ -161,10 +163,6 @@ pub(super) fn put(
     Ok(())
 }
 
-/// A range is deleted in pieces. A piece ends with the key that reaches one of these limits.
-const MAX_PIECE_KEYS: usize = 1024;
-const MAX_PIECE_BYTES: usize = 256 << 10;
-
 /// Deletes, and reports that.
 pub(super) fn delete(
     write: &mut Write<'_>,
@@ -223,7 +221,7 @@ fn delete_range(
             deleted += 1;
         }
         match piece.keys.last() {
-            Some(last_key) if piece.is_full() => rest.start = [last_key, &b"\0"[..]].concat().into(),
+            Some(last_key) if piece.is_full => rest.start = [last_key, &b"\0"[..]].concat().into(),
             _ => return Ok(deleted),
         }
     }
@@ -233,7 +231,8 @@ fn delete_range(
 #[derive(Default)]
 struct Piece {
     keys: Vec<Vec<u8>>,
-    bytes: usize,
+    /// The range may have further keys.
+    is_full: bool,
 }
 
 fn first_piece(
@@ -246,18 +245,20 @@ fn first_piece(
     if !previous.wants_results() {
         found = found.heads_only();
     }
-    while !piece.is_full()
+    let mut bytes = 0;
+    while !piece.is_full
         && let Some(item) = found.try_next()?
     {
         piece.keys.push(item.key.to_vec());
-        piece.bytes += item.key.len();
+        bytes += item.key.len();
         previous.deleting(&item)?;
+        if piece.keys.len() >= MAX_PIECE_KEYS.get() {
+            crossed!(MAX_PIECE_KEYS, break);
+            piece.is_full = true;
+        } else if bytes >= MAX_PIECE_BYTES.get() {
+            crossed!(MAX_PIECE_BYTES, break);
+            piece.is_full = true;
+        }
     }
     Ok(piece)
-}
-
-impl Piece {
-    fn is_full(&self) -> bool {
-        self.keys.len() >= MAX_PIECE_KEYS || self.bytes >= MAX_PIECE_BYTES
-    }
 }

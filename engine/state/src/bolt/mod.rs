@@ -45,8 +45,9 @@ use std::os::unix::fs::FileExt as _;
 use std::{fmt, io};
 
 pub use layout::{Layout, Sizes};
+pub use reader::check::Contents;
 pub use reader::cursor::{Cursor, Entry};
-pub use reader::{Bucket, Contents, Reader};
+pub use reader::{Bucket, Reader};
 pub use stream::{BucketStream, StreamedBucket};
 pub use writer::Writer;
 

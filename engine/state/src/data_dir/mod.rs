@@ -49,10 +49,12 @@
 mod error;
 mod format;
 mod log_location;
+mod old_copies;
 mod owner;
 #[cfg(test)]
 mod power_cut_tests;
 mod read_only;
+mod stop_record;
 #[cfg(test)]
 mod tests;
 
@@ -68,7 +70,6 @@ use std::time::Instant;
 
 use base::files;
 use base::files::{Contents, Disk, MARKER, OsDisk};
-use engine::Store;
 use tracing::warn;
 use wal::{Directory, Unavailable};
 
@@ -77,8 +78,10 @@ use format::{check_format, earlier_writers};
 
 pub use error::DataDirError;
 pub use log_location::{find_wal_dir, reject_log_of_other};
+pub use old_copies::old_copies;
 pub use owner::{ID_FILE, Ownership};
 pub use read_only::Writers;
+pub use stop_record::has_stopped_at;
 
 /// A wait for the writes of an earlier process is reported after a second, and then at this interval.
 const WAIT_WARNING_SECONDS: u64 = 10;
@@ -444,76 +447,4 @@ fn lock_member_dir(path: &Path) -> Result<Directory, DataDirError> {
         Ok(()) | Err(TryLockError::Error(_)) => Ok(dir),
         Err(TryLockError::WouldBlock) => Err(DataDirError::Locked { path: path.to_owned(), file: member }),
     }
-}
-
-// The copies of a member's data that no erasure reaches. Each may be the last one of something, so only an operator
-// deletes it.
-
-/// What `--auto-join`, a conversion, a self-repair and an interrupted conversion leave. A name may have an extension.
-const OLD_COPY_NAMES: [&str; 4] = ["set-aside", "replaced", "damaged", "converting"];
-
-impl DataDir {
-    /// See [`old_copies`]. The paths are absolute.
-    pub fn old_copies(&self) -> Vec<PathBuf> {
-        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        old_copies(&absolute(&self.path), &absolute(self.wal_dir()))
-    }
-}
-
-/// The old copies in a data directory and in `log`, the directory of its log.
-pub fn old_copies(data_dir: &Path, log: &Path) -> Vec<PathBuf> {
-    let (member, default_log) = (files::member(data_dir), files::wal(data_dir));
-    let is_default = log.canonicalize().ok() == default_log.canonicalize().ok();
-    let dirs = [data_dir, &member, if is_default { &default_log } else { log }].map(fs::read_dir);
-    let entries = dirs.into_iter().flatten().flatten().flatten().map(|entry| entry.path());
-    let is_copy = |path: &PathBuf| {
-        let is_empty = || fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
-        path.file_stem().is_some_and(|stem| OLD_COPY_NAMES.iter().any(|name| stem == *name)) && !is_empty()
-    };
-    let mut copies: Vec<_> = entries.filter(is_copy).collect();
-    // The log was copied to another disk.
-    if !is_default && !files::log_files(&default_log).is_empty() {
-        copies.push(default_log);
-    }
-    copies.sort();
-    copies.dedup();
-    copies
-}
-
-// The file `member/stopped`: the member has stopped in order, and its database has all that it has applied. A tool then
-// loses no acknowledged write if it cannot read the log.
-
-impl DataDir {
-    /// Call it after the last checkpoint. Without the record a tool only asks for the log, so errors are ignored.
-    pub fn record_stop(&self, store: &Store) {
-        if store.durable_applied() == store.applied()
-            && let Ok(file) = self.locked(&stop_record_path(&self.path))
-        {
-            let _ = files::write_synced(&file, stop_record_text(store.applied().index).as_bytes());
-        }
-    }
-
-    /// Durably removes the record. Call it before the log gets another entry.
-    pub fn forget_stop(&self) -> Result<(), DataDirError> {
-        let file = stop_record_path(&self.path);
-        match fs::remove_file(self.locked(&file)?) {
-            Ok(()) => self.sync_entries(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(failed("remove", &file)(error)),
-        }
-    }
-}
-
-/// Whether the member has stopped in order, with the database that has applied the entry `index`.
-pub fn has_stopped_at(data_dir: &Path, index: u64) -> bool {
-    let file = stop_record_path(data_dir);
-    file.is_file() && fs::read(file).is_ok_and(|found| found == stop_record_text(index).as_bytes())
-}
-
-fn stop_record_path(data_dir: &Path) -> PathBuf {
-    files::member(data_dir).join("stopped")
-}
-
-fn stop_record_text(index: u64) -> String {
-    format!("{index}\n")
 }

@@ -5,9 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::Rejection;
 use base::threads::lock;
+use base::thresholds::crossed;
 use engine::{HashKv, HashProgress, HashWalk, KeyRange, Reader, RevisionError, View};
 
 use super::Failure;
+use crate::thresholds::{HASHED_SLICE_RECORDS, MAX_HASH_WALKS, MAX_HASHED_KEYS, MAX_HASHED_STORE_BYTES};
 
 /// etcd keeps the same number.
 const MAX_HASHES: usize = 10;
@@ -15,20 +17,12 @@ const MAX_HASHES: usize = 10;
 /// The hash of an empty history: the CRC-32C of the bytes `key`.
 const EMPTY_HASH: u32 = 1_084_519_789;
 
-/// A compaction hashes the whole store at once if that has at most this many bytes, and this multiple of the changes.
-const SMALL_STORE_BYTES: u64 = 4 << 20;
+/// A compaction hashes the whole store at once if that has at most [`MAX_HASHED_STORE_BYTES`], and this multiple of the
+/// changes.
 const CHANGES_FACTOR: u64 = 3;
-/// But not with more keys than this, because each older record costs a lookup of its key.
-const MAX_KEYS: u64 = 1 << 18;
 
 /// Each compaction adds this to the checksum, so that its upper half also counts the compactions.
 const CHECKSUM_STEP: u64 = 1 << 32;
-
-/// The records hashed before switching to a newer view: a few milliseconds.
-const SLICE_RECORDS: usize = 4096;
-
-/// After this many restarts, the hash holds one view until it is done.
-const MAX_WALKS: usize = 3;
 
 /// The hashes of recent compactions. `HashKV` at exactly such a revision returns that hash, so members are comparable
 /// regardless of how many records they have removed.
@@ -193,10 +187,12 @@ fn finish(
     max_compact: i64,
 ) -> Result<Option<HashKv>, engine::Error> {
     loop {
-        match view.hash_slice(walk, SLICE_RECORDS)? {
+        match view.hash_slice(walk, HASHED_SLICE_RECORDS.get())? {
             HashProgress::Done(hash) => return Ok(Some(hash)),
             HashProgress::Overtaken => return Ok(None),
-            HashProgress::More => {}
+            HashProgress::More => {
+                crossed!(HASHED_SLICE_RECORDS);
+            }
         }
         let Some(newer) = reader.view_after(view) else { return Ok(None) };
         if newer.compact_revision() <= max_compact {
@@ -208,11 +204,16 @@ fn finish(
 }
 
 fn has_few_older_records(view: &View, store_bytes: u64, changed_bytes: u64) -> Result<bool, engine::Error> {
-    if store_bytes > SMALL_STORE_BYTES + CHANGES_FACTOR * changed_bytes {
+    if store_bytes > MAX_HASHED_STORE_BYTES.get() + CHANGES_FACTOR * changed_bytes {
+        crossed!(MAX_HASHED_STORE_BYTES);
         return Ok(false);
     }
     let keys = view.contents().count_at_most(&KeyRange::all())?;
-    Ok(keys <= MAX_KEYS)
+    if keys > MAX_HASHED_KEYS.get() {
+        crossed!(MAX_HASHED_KEYS);
+        return Ok(false);
+    }
+    Ok(true)
 }
 
 fn is_empty_at(view: &View, revision: i64) -> Result<bool, engine::Error> {
@@ -233,12 +234,12 @@ pub fn hash_after_compaction(view: &View) -> Result<Option<HashKv>, engine::Erro
 /// Hashes the history in slices, so that no view is held for long. Restarts if a compaction, which may remove the
 /// records being hashed, or a snapshot comes in between.
 fn walk(reader: &Reader, revision: i64) -> Result<HashKv, Failure> {
-    for _ in 0..MAX_WALKS {
+    for _ in 0..MAX_HASH_WALKS.get() {
         let mut view = reader.view();
         view.check(revision).map_err(rejection)?;
         let mut walk = view.hash_begin(revision)?;
         loop {
-            match view.hash_slice(&mut walk, SLICE_RECORDS)? {
+            match view.hash_slice(&mut walk, HASHED_SLICE_RECORDS.get())? {
                 HashProgress::Done(hash) => return Ok(hash),
                 HashProgress::More => match reader.view_after(&view) {
                     Some(newer) => view = newer,
@@ -251,6 +252,7 @@ fn walk(reader: &Reader, revision: i64) -> Result<HashKv, Failure> {
 
     let view = reader.view();
     view.check(revision).map_err(rejection)?;
+    crossed!(MAX_HASH_WALKS, let revision = view.revision());
     Ok(view.hash_kv(revision)?)
 }
 

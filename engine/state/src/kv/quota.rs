@@ -9,10 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use api::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest, PutRequest};
+use base::thresholds::crossed;
 use engine::{CheckpointBacklog, Contents, KeyRange};
 
 use super::flat_txn::Part;
 use super::{Op, Txn};
+use crate::thresholds::MIN_FREED_BYTES;
 
 /// The overhead of a key, beyond its name and value.
 const KEY_BYTES: u64 = 256;
@@ -25,7 +27,6 @@ const MAX_DELETED_KEYS: usize = 1024;
 
 /// A checkpoint for the sake of the quota must free this fraction of it, and [`MIN_FREED_BYTES`].
 const FREED_DIVISOR: u64 = 16;
-const MIN_FREED_BYTES: u64 = 1 << 20;
 
 /// From this part of the quota on, each compaction frees its space at once.
 const FREEING_PERCENT: u64 = 75;
@@ -81,10 +82,11 @@ impl Quota {
     /// Whether a checkpoint should start now, because it frees pages and the file would otherwise outgrow the quota.
     pub fn wants_checkpoint(&self, backlog: CheckpointBacklog) -> bool {
         let quota = self.bytes.unsigned_abs();
-        let min_freed_bytes = (quota / FREED_DIVISOR).max(MIN_FREED_BYTES);
+        let min_freed_bytes = (quota / FREED_DIVISOR).max(MIN_FREED_BYTES.get());
         if !self.is_enforced || backlog.replaced_bytes < min_freed_bytes {
             return false;
         }
+        crossed!(MIN_FREED_BYTES);
         // The replaced pages stay in the file until the checkpoint is complete.
         let needed_bytes = self.sizes.in_use_bytes() + backlog.replaced_bytes;
         let margin = 2 * min_freed_bytes;

@@ -20,11 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use base::thresholds::crossed;
 use engine::{Pacer, Reader, ScrubCursor};
 
 use super::ThreadStats;
 use crate::kv::StoreSizes;
 use crate::lease::Clock;
+use crate::thresholds::SCRUBBED_SLICE_BYTES;
 
 /// The minimum rate in bytes a second, so that a small store finishes quickly.
 const MIN_RATE: u64 = 1 << 20;
@@ -35,9 +37,6 @@ const MIN_PASS_BYTES: u64 = 512 << 20;
 
 /// The maximum in bytes a second. A store that is too large for its interval takes longer.
 const MAX_RATE: u64 = 64 << 20;
-
-/// The bytes read in one slice.
-const SLICE_BYTES: usize = 256 << 10;
 
 /// Bytes a second for a pass over `bytes` that starts every `interval`: fast enough to finish in time, and slow enough
 /// not to affect requests.
@@ -197,15 +196,21 @@ impl Pass {
     fn read_slice(&mut self, target: &mut ScrubParts) -> Result<(u64, bool), ScrubError> {
         match &mut self.phase {
             Phase::Engine(cursor) => {
-                let progress =
-                    target.reader.view().scrub_slice(cursor, SLICE_BYTES).map_err(ScrubError::Engine)?;
+                let progress = target
+                    .reader
+                    .view()
+                    .scrub_slice(cursor, SCRUBBED_SLICE_BYTES.get())
+                    .map_err(ScrubError::Engine)?;
                 if progress.done {
                     self.phase = Phase::Log;
+                } else {
+                    crossed!(SCRUBBED_SLICE_BYTES);
                 }
                 Ok((progress.bytes, false))
             }
             Phase::Log => {
-                let progress = target.log.slice(SLICE_BYTES as u64).map_err(ScrubError::Log)?;
+                let progress =
+                    target.log.slice(SCRUBBED_SLICE_BYTES.get() as u64).map_err(ScrubError::Log)?;
                 Ok((progress.bytes, progress.round_done))
             }
         }
@@ -340,7 +345,7 @@ mod tests {
     #[test]
     fn the_rate_covers_the_log() {
         // Without the log's bytes the rate would be the minimum, 1 MiB a second.
-        let slice_seconds = SLICE_BYTES as f64 / f64::from(32 << 20);
+        let slice_seconds = SCRUBBED_SLICE_BYTES.real() as f64 / f64::from(32 << 20);
         let pause = pause_in_the_log(Duration::from_secs(2));
         assert!(pause.as_secs_f64() < 2.0 * slice_seconds, "{pause:?} after a slice");
         // A longer interval lowers the rate.

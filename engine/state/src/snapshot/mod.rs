@@ -13,6 +13,9 @@
 //! Except for the members, `meta` and the first auth revision, the store has the same bytes as the snapshot. This module
 //! also derives ids and encodes members as JSON, because a restore creates a new cluster from them.
 
+mod auth;
+mod deadlines;
+mod ids;
 mod leases;
 mod membership;
 mod new_directory;
@@ -22,17 +25,15 @@ mod restore_writer;
 mod save;
 mod secrets;
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt;
-
-use engine::{SystemBucket, View};
-use sha2::{Digest as _, Sha256};
 
 use crate::bolt::{self, Entry, Reader, Source};
 
-pub use leases::{LeaseTimes, save_deadlines};
-pub use membership::{Membership, cluster_id, decode_member, encode_member, member_id};
+pub use auth::name_key;
+pub use deadlines::save_deadlines;
+pub use ids::{cluster_id, member_id};
+pub use leases::LeaseTimes;
+pub use membership::{Membership, decode_member, encode_member};
 pub use new_member::{
     InitialLog, NewMember, default_identity, default_member, is_of_library, restore_sole_member,
 };
@@ -148,39 +149,4 @@ fn each_record<S: Source>(
 fn invalid_record(bucket: &str, key: &[u8]) -> Error {
     let shown = key[..key.len().min(MAX_SHOWN_KEY_BYTES)].escape_ascii();
     Error::Foreign(format!("its bucket \"{bucket}\" has \"{shown}\", which is invalid"))
-}
-
-// The bucket `auth`, and the store's keys for users and roles.
-//
-// etcd stores the first auth revision when it starts, and Graven only stores later ones. An etcd member that receives
-// a snapshot without the key continues from 0, and the other members then reject its writes as outdated.
-
-const REVISION_KEY: &[u8] = b"authRevision";
-const FIRST_REVISION: [u8; 8] = 1_u64.to_be_bytes();
-
-/// The bucket as etcd has it.
-pub(crate) fn auth_records(view: &View) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Error> {
-    let mut records = BTreeMap::new();
-    records.insert(REVISION_KEY.to_vec(), FIRST_REVISION.to_vec());
-    view.system_entries::<Error>(SystemBucket::Auth, |key, value| {
-        records.insert(key.to_vec(), value.to_vec());
-        Ok(())
-    })?;
-    Ok(records)
-}
-
-/// Whether a store omits this record, so that it has the same bytes whether or not it came from a snapshot.
-pub(crate) fn is_implied(key: &[u8], value: &[u8]) -> bool {
-    key == REVISION_KEY && value == FIRST_REVISION
-}
-
-/// A name up to this length is its own key. A longer one is truncated and gets a hash appended.
-const MAX_KEY_BYTES: usize = 1024;
-
-/// The key of a user or role in the store, whose key limit is lower than etcd's. The record contains the full name.
-pub fn name_key(name: &[u8]) -> Cow<'_, [u8]> {
-    if name.len() <= MAX_KEY_BYTES {
-        return Cow::Borrowed(name);
-    }
-    Cow::Owned([&name[..MAX_KEY_BYTES], &Sha256::digest(name)[..]].concat())
 }

@@ -13,7 +13,7 @@ use engine::{Options, OsFile, Store};
 use entries::{Bootstrap, Config, FailStop, Identity, InitialMember, LogOpener, Position};
 use sha2::{Digest as _, Sha256};
 
-use super::leases::saved_deadlines;
+use super::deadlines::{restore_deadlines, saved_deadlines};
 use super::{Compacted, Membership, VERSION_KEY, cluster_id, each_record, encode_member, member_id, restore};
 use crate::bolt;
 use crate::bolt::{Reader, Source};
@@ -78,7 +78,7 @@ impl NewMember {
     pub fn complete(self, initial: InitialLog) -> Result<i64, Error> {
         let Self { mut store, directory, deadlines } = self;
         leases::renew_all(&mut store)?;
-        leases::restore_deadlines(&mut store, &deadlines)?;
+        restore_deadlines(&mut store, &deadlines)?;
         store.checkpoint_now()?;
         let revision = store.revision();
         drop(store);

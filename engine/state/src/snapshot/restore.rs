@@ -160,7 +160,7 @@ fn restore_bucket<S: Source>(
         if !is_valid(key, value) {
             return Err(invalid_record(name, key));
         }
-        if bucket == SystemBucket::Auth && super::is_implied(key, value) {
+        if bucket == SystemBucket::Auth && super::auth::is_implied(key, value) {
             return Ok(());
         }
         store.system_put(bucket, &name_key(key), value)?;

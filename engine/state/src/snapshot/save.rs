@@ -14,7 +14,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::bolt;
 use crate::bolt::{Layout, Sizes, Writer};
-use crate::snapshot::leases::{LeaseTimes, deadlines_key, record_to_save};
+use crate::snapshot::deadlines::deadlines_key;
+use crate::snapshot::leases::{LeaseTimes, record_to_save};
 use crate::snapshot::{DOWNGRADE_KEY, Error, VERSION_KEY, encode_member};
 
 pub(crate) const HISTORY: &str = "key";
@@ -178,7 +179,7 @@ pub(crate) async fn emit_buckets(
 ) -> Result<(), Error> {
     pass.bucket("alarm")?;
     view.system_entries::<Error>(SystemBucket::Alarm, |key, value| Ok(pass.record(key, value)?))?;
-    emit_bucket("auth", &super::auth_records(view)?, pass)?;
+    emit_bucket("auth", &super::auth::auth_records(view)?, pass)?;
     let roles = by_name(view, SystemBucket::AuthRoles, |role| Some(authpb::Role::decode(role).ok()?.name))?;
     emit_bucket("authRoles", &roles, pass)?;
     let users = by_name(view, SystemBucket::AuthUsers, |user| Some(authpb::User::decode(user).ok()?.name))?;

@@ -11,10 +11,12 @@
 
 use std::ops::Add;
 
+use base::thresholds::crossed;
 use bytes::Bytes;
 use engine::{Contents, End, Error, KeyRange};
 
 use crate::lease::provisional_ttl;
+use crate::thresholds::CHUNK_KEYS;
 
 /// The most that the change of one key copies in an index: a leaf of its own.
 pub const LEAF_BYTES: u64 = 4096;
@@ -33,8 +35,6 @@ const LEASE_RECORD_BYTES: u64 = 128;
 const NEW_LEASE_INDEX_BYTES: u64 = 4 * LEAF_BYTES;
 /// Records are stored in whole pages, which wastes up to this fraction of a value, but less than a page.
 const ROUNDING_DIVISOR: u64 = 4;
-/// The leaves of this many sorted keys are counted together, unless the keys are far apart.
-const CHUNK_KEYS: usize = 16;
 
 /// One operation of a write.
 #[derive(Clone, Copy, Debug)]
@@ -362,7 +362,8 @@ impl<'v> Counter<'v> {
             // The keys of one lease are neighbors in the index of leases.
             self.add_pages(index_entry_bytes(key.len() as u64));
             chunk.push(key.to_vec());
-            if chunk.len() == CHUNK_KEYS {
+            if chunk.len() == CHUNK_KEYS.get() {
+                crossed!(CHUNK_KEYS);
                 result = self.add_leaves_of_copies(&mut chunk);
             }
             result.is_ok() && !self.is_past_bound()
@@ -382,7 +383,7 @@ impl<'v> Counter<'v> {
 
     /// Each key needs the part of a leaf that lies between it and the previous key.
     fn add_leaves(&mut self, sorted_keys: &[&[u8]]) -> Result<(), Error> {
-        for chunk in sorted_keys.chunks(CHUNK_KEYS) {
+        for chunk in sorted_keys.chunks(CHUNK_KEYS.get()) {
             if self.is_past_bound() {
                 break;
             }
@@ -393,6 +394,7 @@ impl<'v> Counter<'v> {
                 self.previous_key = Some(last.to_vec());
                 continue;
             }
+            crossed!(CHUNK_KEYS);
             for key in chunk {
                 let bytes = self.index_bytes_before(key)?.min(LEAF_BYTES);
                 self.add_pages(bytes);

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::thresholds::crossed;
 use engine::Contents;
 use entries::SpaceEffect;
 use state::kv::Operation;
@@ -23,11 +24,8 @@ use crate::member::request::{NewEntry, Request};
 use crate::member::ticket::{Outcome, Ticket};
 use crate::member::{Error, Expired};
 use crate::operation;
+use crate::thresholds::{EXPIRED_KEYS_PER_ENTRY, LEASES_PER_ROUND};
 
-/// One entry deletes at most this many keys, as a piece of a clearing does.
-const KEYS_PER_ENTRY: usize = 1000;
-/// A round examines this many leases of each kind, and more for those that it has granted. That takes a few milliseconds.
-const LEASES_PER_ROUND: usize = 1000;
 /// Puts can be faster than the pace, so each new lease also ends this many others.
 const ENDED_PER_GRANT: usize = 2;
 /// Closing stops the expiry after this many keys.
@@ -106,10 +104,10 @@ impl Committer {
         }
         // A few empty leases get no sync of their own while callers write.
         let is_due = self.group.entry_bytes() > 0
-            || self.key_leases.maybe_empty.len() >= LEASES_PER_ROUND
+            || self.key_leases.maybe_empty.len() >= LEASES_PER_ROUND.get()
             || now >= self.last_request + self.tick;
         if is_due {
-            self.end_empty_leases(LEASES_PER_ROUND + unpaced)?;
+            self.end_empty_leases(LEASES_PER_ROUND.get() + unpaced)?;
         }
         Ok(())
     }
@@ -148,12 +146,12 @@ impl Committer {
         let is_urgent = has_written || self.has_expired_since_reading()?;
         self.store_clock(if is_urgent { Duration::ZERO } else { OLDEST_READING })?;
 
-        let unpaced = LEASES_PER_ROUND + ENDED_PER_GRANT * self.key_leases.expiry.granted;
+        let unpaced = LEASES_PER_ROUND.get() + ENDED_PER_GRANT * self.key_leases.expiry.granted;
         self.revoke_due(Instant::now(), unpaced, KEYS_AT_CLOSE + unpaced as u64)?;
         self.commit_own_entries()?;
         self.take_detached_leases();
         while !self.key_leases.maybe_empty.is_empty() {
-            self.end_empty_leases(LEASES_PER_ROUND)?;
+            self.end_empty_leases(LEASES_PER_ROUND.get())?;
             self.commit_own_entries()?;
         }
         Ok(())
@@ -181,7 +179,7 @@ impl Committer {
         let (moment, after) = (deadlines.now(), expiry.refused);
         // A lease that ends here must not expire again.
         self.apply_group()?;
-        let limit = if unpaced > 0 { unpaced } else { LEASES_PER_ROUND };
+        let limit = if unpaced > 0 { unpaced } else { LEASES_PER_ROUND.get() };
         let leases = self.read(|contents| moment.expired_after(contents, after, limit))?;
         if leases.is_empty() && moment.micros >= self.key_leases.expiry.retry_micros {
             self.key_leases.expiry.refused = Due::default();
@@ -240,6 +238,7 @@ impl Committer {
                 self.key_leases.maybe_empty.clear();
             }
         }
+        crossed!(LEASES_PER_ROUND);
         self.key_leases.expiry.has_backlog = true;
         Ok(())
     }
@@ -274,7 +273,10 @@ impl Committer {
         }
 
         let keys = self.read(|contents| expired_puts(contents, entry, expired))?;
-        for keys in keys.chunks(KEYS_PER_ENTRY) {
+        for (number, keys) in keys.chunks(EXPIRED_KEYS_PER_ENTRY.get()).enumerate() {
+            if number > 0 {
+                crossed!(EXPIRED_KEYS_PER_ENTRY, break);
+            }
             if self.add_own_entry(Request::deletions(keys), self.expiry_ticket())?.is_some() {
                 return Ok(false);
             }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use base::thresholds::crossed;
 use entries::Position;
 use state::space::write_cost::WriteCost;
 
@@ -9,9 +10,7 @@ use crate::member::machine::Machine;
 use crate::member::request::NewEntry;
 use crate::member::ticket::{Outcome, Ticket};
 use crate::member::{Error, Response};
-
-/// The keys of this many entries are looked up together. Their leaves stay in the CPU's cache until they are applied.
-const LOOKUP_ENTRIES: usize = 128;
+use crate::thresholds::LOOKUP_ENTRIES;
 
 /// Dropping it fails the requests that have no response yet.
 #[derive(Default)]
@@ -73,8 +72,11 @@ impl Group {
             if let Some(heads) = next.entry.base_heads.take() {
                 machine.state.store_mut().offer_base_heads(*heads);
             }
-            if applied.is_multiple_of(LOOKUP_ENTRIES) {
-                let following = self.unapplied.iter().take(LOOKUP_ENTRIES);
+            if applied.is_multiple_of(LOOKUP_ENTRIES.get()) {
+                if applied > 0 {
+                    crossed!(LOOKUP_ENTRIES);
+                }
+                let following = self.unapplied.iter().take(LOOKUP_ENTRIES.get());
                 machine.state.prepare_writes(following.map(|unapplied| &unapplied.entry.data[..]));
             }
             applied += 1;

@@ -1,4 +1,4 @@
-//! Grants a key lease for each TTL of a write, and stores the lease clock. `lease/mod.rs` has the ids of those leases.
+//! Grants a key lease for each TTL of a write, and stores the lease clock. `lease/key_leases.rs` has the ids of those leases.
 //!
 //! | the write's route | its leases |
 //! |---|---|

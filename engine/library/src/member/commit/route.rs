@@ -21,6 +21,7 @@
 use std::time::Duration;
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 use engine::{Contents, Room, Store};
 use entries::SpaceEffect;
 use state::apply::StateMachine;
@@ -29,15 +30,12 @@ use state::space::{Decision, WaitingDeletion};
 
 use super::Committer;
 use crate::member::{Error, Response};
+use crate::thresholds::{
+    EXCLUSIVE_MEMORY_DIVISOR, MAX_UNCHECKED_PUT_BYTES, MIN_LOGGED_BYTES, UNCHECKED_MEMORY_DIVISOR,
+};
 
-/// A smaller write is not worth the checkpoints and syncs of an exclusive one, whatever the limit for memory is.
-const MIN_LOGGED_BYTES: u64 = 1 << 20;
 /// The limit for memory is this multiple of what one write may usually take in the log.
 const SHARES_OF_LIMIT: u64 = 4;
-/// A write below this fraction of such a share needs no check of the memory beyond its caller's wait.
-const UNCHECKED_MEMORY_DIVISOR: u64 = 16;
-/// A smaller put needs no more consecutive pages than the reserve keeps.
-const MAX_UNCHECKED_PUT_BYTES: u64 = 64 << 10;
 
 /// A view of a get, or of the store's own thread, ends soon. So a deletion waits this long for the pages of views.
 const PAUSE_FOR_VIEWS: Duration = Duration::from_millis(10);
@@ -89,11 +87,12 @@ impl Committer {
     #[inline]
     pub(in crate::member) fn route<'a>(&mut self, write: &Write<impl Changes<'a>>) -> Result<Route, Error> {
         // 1. Estimate the cost. Most writes are clearly small, and need no reading.
-        let max_bytes = (self.max_exclusive_bytes() as u64).max(MIN_LOGGED_BYTES);
+        let max_bytes = (self.max_exclusive_bytes() as u64).max(MIN_LOGGED_BYTES.get());
         let bound = WriteCost::memory_bound(max_bytes);
         let mut cost = self.cost_at_most(write)?;
         let mut is_large = write.routes == Routes::OnlyExclusive;
         if write.routes == Routes::Both && cost.exceeds(bound) {
+            crossed!(EXCLUSIVE_MEMORY_DIVISOR);
             let counted = self.count_cost(write, bound)?;
             is_large = counted.exceeds(bound);
             if !is_large {
@@ -104,7 +103,8 @@ impl Committer {
 
         // 2. A small write goes through the log, if the database has room.
         if !is_large {
-            if cost.memory_bytes > max_bytes / UNCHECKED_MEMORY_DIVISOR {
+            if cost.memory_bytes > max_bytes / UNCHECKED_MEMORY_DIVISOR.get() {
+                crossed!(UNCHECKED_MEMORY_DIVISOR);
                 self.free_memory_above(SHARES_OF_LIMIT * max_bytes)?;
             }
             if self.clearly_has_room(write, cost) {
@@ -115,7 +115,10 @@ impl Committer {
 
         // 3. A large write is exclusive.
         let error = match self.write_if_room(write, cost) {
-            Ok(written) => return Ok(Route::Exclusive(written)),
+            Ok(written) => {
+                crossed!(MIN_LOGGED_BYTES, let written = Response { revision: written.revision - 1, ..written });
+                return Ok(Route::Exclusive(written));
+            }
             Err(error) if error.is_storage_failure() => return Err(error),
             Err(error) => error,
         };
@@ -186,7 +189,12 @@ impl Committer {
                 if Store::deletion_run_bytes(longest.key_bytes) > 0 {
                     return false;
                 }
-                longest.bytes <= MAX_UNCHECKED_PUT_BYTES && store.has_room_to_add(bytes)
+                if longest.bytes > MAX_UNCHECKED_PUT_BYTES.get() {
+                    crossed!(MAX_UNCHECKED_PUT_BYTES);
+                    false
+                } else {
+                    store.has_room_to_add(bytes)
+                }
             }
             SpaceEffect::Frees => {
                 bytes = WaitingDeletion::needed_room(bytes);

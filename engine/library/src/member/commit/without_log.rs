@@ -8,6 +8,7 @@
 use std::time::Instant;
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 use bytes::Bytes;
 use engine::{Applied, Contents, KeyRange, Store, View, Write};
 use entries::{Position, SpaceEffect};
@@ -19,11 +20,7 @@ use super::Committer;
 use super::route::Changes;
 use crate::member::log::Log;
 use crate::member::{Error, Response};
-
-/// Keys are deleted in parts of at most this many keys, and about this many bytes of keys. Each key may change a page
-/// of its own, so the changes of a part exceed the limit for memory by at most a few MiB.
-const PART_KEYS: usize = 256;
-const PART_BYTES: usize = 1 << 20;
+use crate::thresholds::{DELETED_PART_BYTES, DELETED_PART_KEYS, EXCLUSIVE_MEMORY_DIVISOR};
 
 impl Committer {
     /// Opens an exclusive write in the store.
@@ -75,11 +72,11 @@ impl Committer {
         self.with_store(|store| store.write_exclusive(change))
     }
 
-    /// The memory for the changes: half of the member's limit. The other half is left to the buffers of the caller.
+    /// The memory for the changes of an exclusive write.
     #[inline]
     pub(super) fn max_exclusive_bytes(&self) -> usize {
         let state = &self.machine.state;
-        state.maintainer().max_dirty_bytes(state.store()) / 2
+        state.maintainer().max_dirty_bytes(state.store()) / EXCLUSIVE_MEMORY_DIVISOR.get()
     }
 
     /// Makes the exclusive write durable and visible, and returns its revision. After [`Error::NoSpace`] it may still
@@ -288,30 +285,33 @@ impl KeysToDelete {
     pub(super) fn first_of(range: &KeyRange, contents: Contents<'_>) -> Result<KeysToDelete, engine::Error> {
         let mut part = KeysToDelete::default();
         let mut found = contents.range(range, 0).heads_only();
-        while !part.is_full()
-            && let Some(item) = found.try_next()?
-        {
-            part.push(item.key);
+        while let Some(item) = found.try_next()? {
+            if !part.push(item.key) {
+                break;
+            }
         }
         Ok(part)
     }
 
     pub(super) fn first_of_lease(id: i64, contents: Contents<'_>) -> Result<KeysToDelete, engine::Error> {
         let mut part = KeysToDelete::default();
-        contents.visit_lease_keys(id, |key| {
-            part.push(key);
-            !part.is_full()
-        })?;
+        contents.visit_lease_keys(id, |key| part.push(key))?;
         Ok(part)
     }
 
-    fn push(&mut self, key: &[u8]) {
+    /// Returns whether the part has room for a further key.
+    fn push(&mut self, key: &[u8]) -> bool {
         self.bytes += key.len();
         self.keys.push(key.to_vec());
-    }
-
-    fn is_full(&self) -> bool {
-        self.keys.len() >= PART_KEYS || self.bytes >= PART_BYTES
+        if self.keys.len() >= DELETED_PART_KEYS.get() {
+            crossed!(DELETED_PART_KEYS, self.keys.drain(..self.keys.len() - 1));
+            return false;
+        }
+        if self.bytes >= DELETED_PART_BYTES.get() {
+            crossed!(DELETED_PART_BYTES, self.keys.drain(..self.keys.len() - 1));
+            return false;
+        }
+        true
     }
 
     /// Returns the number of keys that existed.

@@ -3,15 +3,14 @@
 //! A view gets an [`Expired`] together with its state, so neither changes afterward.
 
 use api::etcdserverpb::Compare;
+use base::thresholds::crossed;
 use engine::{Contents, Error, KeyRange};
 use state::kv::succeeds_among;
 use state::lease::{Due, KEY_LEASE_IDS, StoredLease, lease_exists};
 
 use super::deadlines::Moment;
 use crate::member::Member;
-
-/// The expired leases are read from the index in parts of at most this many.
-const LEASES_PER_PART: usize = 1000;
+use crate::thresholds::LEASES_PER_PART;
 
 /// The leases that had expired at one moment. By default there are none. Its methods take the contents of that moment.
 #[derive(Clone, Default)]
@@ -93,8 +92,11 @@ impl Expired {
         let mut hidden = 0;
         let mut after = Due::default();
         while steps_left > 0 {
-            let part = now.expired_after(contents, after, LEASES_PER_PART.min(steps_left as usize))?;
+            let part = now.expired_after(contents, after, LEASES_PER_PART.get().min(steps_left as usize))?;
             let Some(last) = part.last() else { return Ok(hidden) };
+            if after != Due::default() {
+                crossed!(LEASES_PER_PART, return Ok(hidden));
+            }
             after = *last;
             for due in part {
                 steps_left = steps_left.saturating_sub(contents.count_lease_keys(due.id())?.max(1));
@@ -132,6 +134,8 @@ impl Expired {
         contents: Contents<'_>,
         after: Due,
     ) -> Result<Vec<Due>, Error> {
-        self.0.as_ref().map_or(Ok(Vec::new()), |now| now.expired_after(contents, after, LEASES_PER_PART))
+        self.0
+            .as_ref()
+            .map_or(Ok(Vec::new()), |now| now.expired_after(contents, after, LEASES_PER_PART.get()))
     }
 }

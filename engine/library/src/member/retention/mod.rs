@@ -21,29 +21,26 @@ use super::propose::Proposals;
 use super::request::Origin;
 use super::{Error, Member, Settings};
 use crate::Revision;
+use crate::thresholds::{
+    MAX_UNCOMPACTED_BYTES, MIN_DEFAULT_BYTES, MIN_FREE_BYTES, MIN_STEP_BYTES, MIN_STEP_REVISIONS,
+    NO_HISTORY_STEP_BYTES, SMALL_STORE_BYTES,
+};
+use base::thresholds::crossed;
 use holds::Holds;
 use removed::{KeyCost, RemovedValues};
 
 /// The history may exceed its limit by this fraction before it is compacted.
 const STEPS: u64 = 8;
-/// Without a named retention, the limit is this fraction of the data and of the memory, within these bounds.
+/// Without a named retention, the limit is this fraction of the data and of the memory, from [`MIN_DEFAULT_BYTES`] up to
+/// this size.
 const DEFAULT_DIVISOR: u64 = 16;
-const MIN_DEFAULT_BYTES: u64 = 4 << 20;
 const MAX_DEFAULT_BYTES: u64 = 256 << 20;
-/// Up to this fraction of the memory, and this size, a new store needs no compaction for its size alone.
+/// Up to this fraction of the memory, and [`MAX_UNCOMPACTED_BYTES`], a new store needs no compaction for its size alone.
 const UNCOMPACTED_DIVISOR: u64 = 8;
-const MAX_UNCOMPACTED_BYTES: u64 = 1 << 30;
 /// The default of the releases that stored no options. In a large store they let the history exceed it by a 16th of the
 /// data, up to twice its size, and beyond the memory by an eighth of the data.
 const EARLIER_LIMIT_BYTES: u64 = 256 << 20;
-/// The smallest steps. Each compaction is an entry of the log.
-const MIN_STEP_BYTES: u64 = 16 << 10;
-const MIN_STEP_REVISIONS: i64 = 64;
-const NO_HISTORY_STEP_BYTES: u64 = 1 << 20;
-/// Less free space in the database is not worth a defragmentation before the store is closed.
-const MIN_FREE_BYTES: u64 = 1 << 20;
-/// Up to this size, closing waits for any compaction, and defragments if this fraction of the used space is free.
-const SMALL_STORE_BYTES: u64 = 320 << 20;
+/// Up to [`SMALL_STORE_BYTES`], closing defragments if this fraction of the used space is free.
 const SMALL_STORE_FREE_DIVISOR: u64 = 8;
 /// About what a stored record has beyond its key and value.
 const RECORD_OVERHEAD_BYTES: u64 = 16;
@@ -219,7 +216,11 @@ impl Compactor {
         }
         let _ = self.compact_to(self.holds.wanted(), Origin::Caller);
 
-        let is_quick = data_bytes <= SMALL_STORE_BYTES && !self.takes_turns;
+        let mut is_quick = !self.takes_turns;
+        if data_bytes > SMALL_STORE_BYTES.get() {
+            crossed!(SMALL_STORE_BYTES);
+            is_quick = false;
+        }
         let may_have_space = self.has_freed.load(Relaxed) || (is_quick && self.has_compacted.load(Relaxed));
         // The sizes show the freed pages only after the compaction and its checkpoint.
         if !may_have_space || member.wait_for_compaction().is_err() || member.checkpoint().is_err() {
@@ -227,7 +228,8 @@ impl Compactor {
         }
         let engine::Sizes { file_bytes, live_bytes, .. } = member.sizes();
         let kept_free_bytes = if is_quick { live_bytes / SMALL_STORE_FREE_DIVISOR } else { live_bytes };
-        if file_bytes > live_bytes + kept_free_bytes + MIN_FREE_BYTES {
+        if file_bytes > live_bytes + kept_free_bytes + MIN_FREE_BYTES.get() {
+            crossed!(MIN_FREE_BYTES);
             let _ = member.shrink();
         }
     }
@@ -279,9 +281,9 @@ impl Compactor {
 
     /// Whether a store that was never compacted needs that for its size. It may have been written with more memory.
     fn has_outgrown_memory(&self, view: &engine::View) -> bool {
-        let max_bytes = || ((self.read_memory)() / UNCOMPACTED_DIVISOR).min(MAX_UNCOMPACTED_BYTES);
+        let max_bytes = || ((self.read_memory)() / UNCOMPACTED_DIVISOR).min(MAX_UNCOMPACTED_BYTES.get());
         view.contents().replaced_bytes().is_some()
-            && view.data_bytes() > MIN_DEFAULT_BYTES
+            && view.data_bytes() > MIN_DEFAULT_BYTES.get()
             && view.data_bytes() > max_bytes()
     }
 
@@ -307,8 +309,8 @@ impl Compactor {
 
     fn step_bytes(&self) -> u64 {
         match self.retention {
-            Some(Retention::None) => NO_HISTORY_STEP_BYTES,
-            _ => (self.limit_bytes.load(Relaxed) / STEPS).max(MIN_STEP_BYTES),
+            Some(Retention::None) => NO_HISTORY_STEP_BYTES.get(),
+            _ => (self.limit_bytes.load(Relaxed) / STEPS).max(MIN_STEP_BYTES.get()),
         }
     }
 
@@ -316,12 +318,16 @@ impl Compactor {
         if let Some(keep) = self.kept_revisions() {
             // Of several threads that find the compaction due, only the one that moves `due_at` compacts.
             let advance = |due| (revision >= due).then(|| revision.saturating_add(revision_step(keep)));
-            let is_due = self.due_at.try_update(Relaxed, Relaxed, advance).is_ok();
-            return is_due.then(|| count_back(&self.view(), revision, keep)).transpose();
+            if self.due_at.try_update(Relaxed, Relaxed, advance).is_err() {
+                return Ok(None);
+            }
+            crossed!(MIN_STEP_REVISIONS, let keep = 0);
+            return count_back(&self.view(), revision, keep).map(Some);
         }
         if !self.counts_bytes() || !self.written.add(bytes, self.step_bytes()) {
             return Ok(None);
         }
+        crossed!(MIN_STEP_BYTES, return Ok(Some(revision)));
         self.target_of_writes(&self.view())
     }
 
@@ -353,6 +359,9 @@ impl Compactor {
         let has_outgrown = self.retention.is_none()
             && self.has_outgrown_memory(&view)
             && !self.was_outgrown.swap(true, Relaxed);
+        if has_outgrown {
+            crossed!(MAX_UNCOMPACTED_BYTES);
+        }
         if has_replaced || has_shrunk || has_outgrown { self.target_of_both(&view) } else { Ok(None) }
     }
 
@@ -363,6 +372,7 @@ impl Compactor {
     fn target_of_writes(&self, view: &engine::View) -> Result<Option<Revision>, engine::Error> {
         let (contents, limit) = (view.contents(), self.update_limit(view));
         if limit == 0 {
+            crossed!(NO_HISTORY_STEP_BYTES);
             return Ok(Some(view.revision()));
         }
         if self.has_earlier_history(view) {
@@ -391,10 +401,12 @@ impl Compactor {
 
 /// Reading the memory takes system calls, which a small store does not need.
 fn default_limit(data_bytes: u64, read_memory: &dyn Fn() -> u64) -> u64 {
-    match data_bytes / DEFAULT_DIVISOR {
-        ..=MIN_DEFAULT_BYTES => MIN_DEFAULT_BYTES,
-        bytes => bytes.min(read_memory() / DEFAULT_DIVISOR).clamp(MIN_DEFAULT_BYTES, MAX_DEFAULT_BYTES),
+    let (bytes, min_bytes) = (data_bytes / DEFAULT_DIVISOR, MIN_DEFAULT_BYTES.get());
+    if bytes <= min_bytes {
+        return min_bytes;
     }
+    crossed!(MIN_DEFAULT_BYTES);
+    bytes.min(read_memory() / DEFAULT_DIVISOR).clamp(min_bytes, MAX_DEFAULT_BYTES)
 }
 
 /// The oldest revision that can be read.
@@ -408,7 +420,7 @@ fn count_back(view: &engine::View, revision: Revision, count: i64) -> Result<Rev
 }
 
 fn revision_step(keep: i64) -> i64 {
-    (keep / STEPS as i64).max(MIN_STEP_REVISIONS)
+    (keep / STEPS as i64).max(MIN_STEP_REVISIONS.get())
 }
 
 /// Counts bytes. Each multiple of a step causes a check.

@@ -5,15 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use base::threads::lock;
+use base::thresholds::crossed;
 use engine::ChangeKind;
 
 use super::oldest_revision;
 use crate::Revision;
-
-/// A put counts if its record is this much shorter than the value that it replaces.
-const MIN_REPLACED_BYTES: u64 = 1024;
-/// Finding a replaced value is a random read. So a search ends after this many puts in a row that do not count.
-const MAX_MISSES: u32 = 16;
+use crate::thresholds::{MAX_MISSES, MIN_REPLACED_BYTES};
 
 /// What a deleted key counts besides its value.
 #[derive(Clone, Copy)]
@@ -101,16 +98,19 @@ impl RemovedValues {
         let mut changes = view.changes(counts.puts_up_to.max(oldest_revision(view)) + 1);
         counts.puts_up_to = view.revision();
         let (mut total, mut misses) = (0, 0);
-        while misses < MAX_MISSES
-            && let Some(change) = changes.try_next()?
-        {
+        while let Some(change) = changes.try_next()? {
             let is_cheap_put = change.kind == ChangeKind::Put && !change.is_blind();
             let replaced = if is_cheap_put { changes.previous_value_len(&change)? } else { None };
             let bytes = replaced.unwrap_or(0).saturating_sub(change.record.plain_len()?) as u64;
-            if bytes < MIN_REPLACED_BYTES {
+            if bytes < MIN_REPLACED_BYTES.get() {
                 misses += 1;
+                if misses == MAX_MISSES.get() {
+                    crossed!(MAX_MISSES);
+                    break;
+                }
                 continue;
             }
+            crossed!(MIN_REPLACED_BYTES);
             misses = 0;
             total += bytes;
             counts.add(change.revision.main, bytes, max_group_bytes);

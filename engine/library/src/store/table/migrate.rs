@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 
+use base::thresholds::crossed;
+
 use super::value::type_path;
 use super::{Key, Table, TableDefinition, Value};
 use crate::key_range::successor;
+use crate::thresholds::{MIGRATION_BUFFER_BYTES, MIGRATION_GROUP_BYTES};
 use crate::type_record::{Migration, TypeRecord, has_path};
 use crate::{Error, LeaseId, Result, Store, Transaction, View};
-
-/// The buffer of the transaction. Its commit keeps three times as much of changed pages.
-const BUFFER_BYTES: usize = 3 << 20;
-/// The entries are copied in groups of this size, each with new verifications of its pages.
-const GROUP_BYTES: usize = 256 << 10;
 
 /// A key without the table's prefix, its value, and its lease.
 type Row = (Vec<u8>, Vec<u8>, Option<LeaseId>);
@@ -93,7 +91,8 @@ impl Store {
     }
 
     fn begin_migration(&self) -> Result<Transaction> {
-        Ok(self.begin_exclusive()?.with_buffer_bytes(BUFFER_BYTES))
+        crossed!(MIGRATION_BUFFER_BYTES);
+        Ok(self.begin_exclusive()?.with_buffer_bytes(MIGRATION_BUFFER_BYTES.get()))
     }
 }
 
@@ -175,14 +174,16 @@ impl<K: Key, V: Value> Table<K, V> {
         let mut group = Vec::<Row>::new();
         let mut buffer = Vec::new();
         let mut bytes = 0;
-        while bytes < GROUP_BYTES
-            && let Some(item) = found.try_next()?
-        {
+        while let Some(item) = found.try_next()? {
             if !view.hides(item.head.lease)? {
                 let value = item.read_key_value(&mut buffer)?.value;
                 bytes += size_of::<Row>() + item.key.len() + value.len();
                 let key = &item.key[self.codec.prefix.len()..];
                 group.push((key.to_vec(), value.to_vec(), LeaseId::new(item.head.lease)));
+            }
+            if bytes >= MIGRATION_GROUP_BYTES.get() {
+                crossed!(MIGRATION_GROUP_BYTES, group.remove(0));
+                break;
             }
         }
         if let Some((last, ..)) = group.last() {

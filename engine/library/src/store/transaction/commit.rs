@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 use state::feeds::FeedChange;
 
 use super::owner::{EndsWith, OwningThread};
@@ -17,11 +18,9 @@ use super::turns::{Turn, Turns};
 use super::{Mode, State, Transaction, exclusive_commit};
 use crate::member::{self, Request};
 use crate::store::{Loads, Store};
+use crate::thresholds::MAX_PENDING_BYTES;
 use crate::view::recent_reads;
 use crate::{Batch, Condition, Error, Result, Revision};
-
-/// A larger transaction keeps its turn until it is durable. Otherwise its values would stay in memory until the next.
-const MAX_PENDING_BYTES: usize = 1 << 20;
 
 thread_local! {
     /// The sequencers for which this thread is running a closure. They are only compared. The variable has no
@@ -364,13 +363,14 @@ fn try_submit<'s>(
     };
 
     let mut submitted = Submitted { queued, outcome: Outcome::default(), batch, acknowledged };
-    let may_be_pending = writes.deleted.is_empty() && writes.bytes <= MAX_PENDING_BYTES;
+    let may_be_pending = writes.deleted.is_empty() && writes.bytes <= MAX_PENDING_BYTES.get();
     if may_be_pending {
         pending.add(writes, &submitted.outcome);
     } else {
         // The next turn reads these writes from its view, where no earlier pending value may hide them.
         submitted.finish();
         pending.wait_for_all();
+        crossed!(MAX_PENDING_BYTES, return Ok(None));
     }
     Ok(Some(submitted))
 }

@@ -1,5 +1,6 @@
 //! Counts the keys of a range in a transaction, without reading them.
 
+use base::thresholds::crossed;
 use bytes::Bytes;
 use engine::{End, KeyRange};
 
@@ -7,11 +8,9 @@ use super::range_set::{half_open, intersection};
 use super::sorted_files::{Change, Kind, SortedFiles};
 use super::{State, Transaction, count_step};
 use crate::key_range::{bounds, successor};
+use crate::thresholds::MAX_CACHED_COUNTS;
 use crate::view::owned_iter::Side;
 use crate::{Result, reserved};
-
-/// Writes keep this many counts up to date, so that repeating a count does not visit all earlier writes again.
-const MAX_CACHED_COUNTS: usize = 8;
 
 impl Transaction {
     /// The number of keys in a range. The time is that of [`View::count`](crate::View::count), and grows with the
@@ -35,7 +34,10 @@ impl Transaction {
         }
 
         let count = self.count_after_writes(&mut state, &range)?;
-        state.counts.truncate(MAX_CACHED_COUNTS - 1);
+        if state.counts.len() == MAX_CACHED_COUNTS.get() {
+            crossed!(MAX_CACHED_COUNTS, return Ok(state.counts[0].1));
+            state.counts.pop();
+        }
         state.counts.insert(0, (range, count));
         Ok(count)
     }

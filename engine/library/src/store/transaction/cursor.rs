@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use base::thresholds::crossed;
 use bytes::Bytes;
 use engine::{End, KeyRange};
 
@@ -18,15 +19,9 @@ use super::sorted_files::{Kind, Merge, SortedFiles};
 use super::writes::Writes;
 use super::{Transaction, count_step};
 use crate::key_range::{bounds, successor};
+use crate::thresholds::{HIDDEN_KEYS_PER_RECORD, MAX_CURSORS, MIN_SKIPPED_BYTES};
 use crate::view::owned_iter::{Copied, Side, beyond};
 use crate::{LeaseId, OwnedIter, Result};
-
-/// A transaction can follow this many ranges in turns from each side, without a new search for each step.
-const MAX_CURSORS: usize = 4;
-/// A cursor records the range that it has skipped after this many hidden keys.
-const KEYS_PER_RECORD: usize = 16;
-/// The skipped ranges may take this much memory, however small the buffer is.
-const MIN_SKIPPED_BYTES: usize = 64 << 10;
 
 /// The cursors for each [`Side`], with the most recently used one last. They are valid until the view changes or the
 /// buffer moves to a sorted file.
@@ -95,7 +90,8 @@ impl Cursors {
         match cursors.iter().rposition(|cursor| cursor.copied == copied && cursor.can_continue_in(range)) {
             Some(index) => cursors[index..].rotate_left(1),
             None => {
-                if cursors.len() == MAX_CURSORS {
+                if cursors.len() == MAX_CURSORS.get() {
+                    crossed!(MAX_CURSORS, return Ok(None));
                     cursors.remove(0);
                 }
                 cursors.push(Cursor::new(context, range, side, copied)?);
@@ -172,12 +168,14 @@ impl Cursor {
     /// Passes the next key, which is hidden or deleted. It may also pass later keys that are known to be so.
     fn skip_hidden(&mut self, context: &mut Context<'_>) -> Result<()> {
         self.unrecorded_keys += 1;
-        let Some(Found { key, .. }) = self.next.as_ref().filter(|_| self.unrecorded_keys == KEYS_PER_RECORD)
+        let Some(Found { key, .. }) =
+            self.next.as_ref().filter(|_| self.unrecorded_keys == HIDDEN_KEYS_PER_RECORD.get())
         else {
             return self.advance(context);
         };
         self.unrecorded_keys = 0;
         forget_skipped_if_large(context.skipped, context.txn);
+        crossed!(HIDDEN_KEYS_PER_RECORD, context.skipped.insert(self.range.clone()));
         context.skipped.insert(up_to(self.range.clone(), key, self.side));
 
         let unskipped = self.unskipped(context);
@@ -313,7 +311,8 @@ impl Sources {
 
 /// The set only saves time, so it may be forgotten.
 pub(super) fn forget_skipped_if_large(skipped: &mut RangeSet, txn: &Transaction) {
-    if skipped.memory_bytes() > txn.buffer_bytes().max(MIN_SKIPPED_BYTES) {
+    if skipped.memory_bytes() > txn.buffer_bytes().max(MIN_SKIPPED_BYTES.get()) {
+        crossed!(MIN_SKIPPED_BYTES);
         *skipped = RangeSet::default();
     }
 }

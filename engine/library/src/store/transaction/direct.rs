@@ -8,16 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 use engine::KeyRange;
 
 use super::cursor::{before, first_in};
 use super::reads::WHOLE_RANGE;
 use super::{State, Transaction};
+use crate::thresholds::SCANNED_KEYS_PER_LOCK;
 use crate::view::owned_iter::{Copied, Side, beyond};
 use crate::{LeaseId, Result, View, reserved};
-
-/// The owner of an exclusive transaction must show that it still uses it.
-const KEYS_PER_LOCK: u64 = 256;
 
 /// It has no destructor that needs the transaction, so an iterator's borrow ends with its last use.
 pub(super) struct DirectScan<'t> {
@@ -90,8 +89,11 @@ impl<'t> DirectScan<'t> {
         let failed = |error| view.read_failed(error);
         loop {
             txn.store.member.check()?;
-            let needs_lock = txn.write_count.load(Ordering::Relaxed) != self.write_count
-                || (self.visited_keys + 1).is_multiple_of(KEYS_PER_LOCK);
+            let mut needs_lock = txn.write_count.load(Ordering::Relaxed) != self.write_count;
+            if (self.visited_keys + 1).is_multiple_of(SCANNED_KEYS_PER_LOCK.get()) {
+                crossed!(SCANNED_KEYS_PER_LOCK, return Ok(Step::End));
+                needs_lock = true;
+            }
             if needs_lock && !self.is_current()? {
                 return Ok(Step::Outdated);
             }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use api::mvccpb::KeyValue;
 use base::mutants::fault;
+use base::thresholds::crossed;
 use prost::Message as _;
 
 use super::cursor::forget_skipped_if_large;
@@ -24,10 +25,11 @@ use super::owner::{EndsWith, Ownership};
 use super::range_set::RangeSet;
 use super::reads::Reads;
 use super::sorted_files::SortedFiles;
-use super::writes::{MAX_MEMORY_BYTES, Write, Writes};
+use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::key_range::successor;
 use crate::store::Store;
+use crate::thresholds::{ASCENDING_PART_BYTES, MAX_BUFFER_BYTES};
 use crate::{Error, Result, View, member};
 
 /// # Exclusive transactions
@@ -98,7 +100,8 @@ impl Transaction {
         if state.ascending.is_active() {
             return self.apply_ascending_puts(state);
         }
-        if state.writes.memory_bytes() > self.buffer_bytes().min(MAX_MEMORY_BYTES) {
+        if state.writes.memory_bytes() > self.buffer_bytes().min(MAX_BUFFER_BYTES.get()) {
+            crossed!(MAX_BUFFER_BYTES, state.writes.deleted = RangeSet::default());
             self.move_buffer_to_files(state)?;
         }
         Ok(())
@@ -152,9 +155,6 @@ impl Transaction {
     }
 }
 
-/// The tree gets the puts in parts of this size. Another thread writes the history of one part during the next.
-const PART_BYTES: usize = 8 << 20;
-
 /// Follows the first writes of a transaction, as long as they are ascending puts without a lease.
 #[derive(Default)]
 pub(super) struct AscendingPuts {
@@ -185,7 +185,8 @@ impl AscendingPuts {
         true
     }
 
-    /// Calls `copy` with each key and value that the tree has of these puts, in ascending order.
+    /// Calls `copy` with each key and value that the tree has of these puts. The keys ascend, except at the start of a
+    /// direct load: the record of a large put precedes those of the small puts that were still waiting for a segment.
     fn for_each_applied(
         &self,
         view: &engine::View,
@@ -223,7 +224,7 @@ impl Transaction {
     /// Moves the buffer to the tree if it has a whole part. The transaction must be exclusive.
     pub(super) fn apply_ascending_puts(&self, state: &mut State) -> Result<()> {
         let State { mode, writes, ascending, .. } = state;
-        if writes.memory_bytes() <= self.buffer_bytes().min(PART_BYTES) {
+        if writes.memory_bytes() <= self.buffer_bytes().min(ASCENDING_PART_BYTES.get()) {
             return Ok(());
         }
         let written = writer_of(mode)
@@ -231,7 +232,7 @@ impl Transaction {
         written.flatten()?;
         ascending.applied_puts += writes.puts().count() as u64;
         ascending.applied_bytes += writes.bytes;
-        if writes.memory_bytes() > 2 * PART_BYTES {
+        if writes.memory_bytes() > 2 * ASCENDING_PART_BYTES.get() {
             // The first part, or one with a large value, may fill the whole buffer. The next ones need less memory.
             *writes = Writes::default();
         } else {
@@ -248,6 +249,7 @@ impl Transaction {
         }
         let writer = writer_of(&mut state.mode);
         self.copy_applied_puts(&state.ascending, &writer.view()?, &mut state.sorted_files)?;
+        crossed!(ASCENDING_PART_BYTES, state.sorted_files = SortedFiles::default());
         writer.discard()?;
         state.ascending.applied_bytes = 0;
         state.reset_scans();

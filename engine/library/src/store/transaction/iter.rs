@@ -7,17 +7,16 @@ use std::iter::FusedIterator;
 use std::ops::ControlFlow;
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 
 use super::cursor::{Context, precedes, up_to};
 use super::direct::{DirectScan, Step};
 use super::range_set::half_open;
 use super::{State, Transaction};
 use crate::key_range::nan_error;
+use crate::thresholds::MERGED_KEYS_PER_ATTEMPT;
 use crate::view::owned_iter::{Copied, Side, beyond};
 use crate::{Error, KeyRange, LeaseId, Result, reserved};
-
-/// After this many keys from a cursor, an iterator tries a direct scan again. That costs a search, and so does its end.
-const KEYS_PER_ATTEMPT: u64 = 16;
 
 /// Copies of the keys and values of a range in a [`Transaction`], in ascending order, or in descending order after
 /// `rev()`. It ends after an error.
@@ -88,7 +87,10 @@ impl<'t> TransactionIter<'t> {
             take(key, value)
         };
         loop {
-            if self.direct.is_none() && self.merged_keys.is_multiple_of(KEYS_PER_ATTEMPT) {
+            if self.direct.is_none() && self.merged_keys.is_multiple_of(MERGED_KEYS_PER_ATTEMPT.get()) {
+                if self.merged_keys > 0 {
+                    crossed!(MERGED_KEYS_PER_ATTEMPT, return Ok(None));
+                }
                 self.begin_direct(side).inspect_err(|_| self.rest = None)?;
             }
             if let Some(direct) = &mut self.direct {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 use bytes::Bytes;
 use engine::KeyRange;
 
@@ -15,13 +16,12 @@ use super::pending::PendingValues;
 use super::range_set::{RangeSet, range_memory_bytes};
 use super::{ENTRY_OVERHEAD_BYTES, count_step};
 use crate::key_range::bounds;
+use crate::thresholds::MAX_SCAN_BYTES;
 use crate::view::owned_iter::Side;
 use crate::{Condition, LeaseId, Result, Revision, View, reserved};
 
 /// The number of keys of a scan that has found its end.
 pub(super) const WHOLE_RANGE: u64 = u64::MAX;
-/// Without a lower limit, the scans that have ended are merged into the ranges once they take this much.
-const MAX_SCAN_BYTES: usize = 64 << 20;
 
 #[derive(Default)]
 pub(super) struct Reads {
@@ -91,7 +91,8 @@ impl Reads {
         if self.is_incomplete {
             return Ok(None);
         }
-        if self.scan_bytes > self.max_memory_bytes.map_or(MAX_SCAN_BYTES, |bytes| bytes / 2) {
+        if self.scan_bytes > self.max_memory_bytes.map_or(MAX_SCAN_BYTES.get(), |bytes| bytes / 2) {
+            crossed!(MAX_SCAN_BYTES, *self = Reads::unrecorded());
             self.convert_scans(view, |scan| Arc::get_mut(&mut scan.keys).is_some())?;
         }
         let keys = Arc::<AtomicU64>::default();

@@ -20,14 +20,11 @@ use crate::key_range::bounds;
 use crate::last_write::MAX_GROWTH;
 use crate::member::check_size;
 use crate::operation::{NO_END, Operation};
+use crate::thresholds::REMOVED_CELLS_DIVISOR;
 use crate::view::owned_iter::Side;
 use crate::{Batch, Error, LeaseId, MAX_WRITE_BYTES, Result};
+use base::thresholds::crossed;
 use index::Index;
-
-/// The caller keeps [`Writes::memory_bytes`] about below this. An insertion into a larger index would be slow.
-pub(super) const MAX_MEMORY_BYTES: usize = 256 << 20;
-/// The remaining cells are copied once the removed ones take this fraction of all.
-const REMOVED_DIVISOR: usize = 3;
 
 #[derive(Default)]
 pub(super) struct Writes {
@@ -203,9 +200,10 @@ impl Writes {
 
     /// Frees the memory of the removed cells, if they are many.
     fn reclaim_memory(&mut self) {
-        if self.cells.removed_bytes <= self.cells.memory_bytes() / REMOVED_DIVISOR {
+        if self.cells.removed_bytes <= self.cells.memory_bytes() / REMOVED_CELLS_DIVISOR.get() {
             return;
         }
+        crossed!(REMOVED_CELLS_DIVISOR, self.deletions = Index::default());
         let mut copy =
             Writes { deleted: std::mem::take(&mut self.deleted), bytes: self.bytes, ..Writes::default() };
         for (key, write) in self.in_key_order() {

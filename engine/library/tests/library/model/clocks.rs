@@ -4,15 +4,17 @@
 //! The model has the true time. No key may vanish before its deadline, and no read may find it afterward. Only a
 //! restart after a wrong wall clock may move a deadline, and only to a later time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use base::thresholds::Draw;
 use graven::{Batch, Condition, Store, View};
 use harness::fake_disk::{Disk, Image};
 use harness::test_size;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
+use super::groups::enqueue;
 use crate::expiry::clocks::{Clocks, YEAR_SECONDS};
 use crate::setup::new_store;
 use crate::workload;
@@ -20,9 +22,12 @@ use crate::workload;
 const RUNS: usize = 30;
 /// The wall clock is right in the first runs, so that restarts must keep the deadlines exactly.
 const RUNS_WITHOUT_FAULTS: usize = 8;
+const RUN_WITH_RESTORE: usize = 2;
 const STEPS_PER_RUN: usize = 15;
 const KEYS: usize = 12;
 const MAX_TTL_SECONDS: u64 = 5000;
+/// The clocks usually move further than this.
+const SHORT_TTL: Duration = Duration::from_secs(100);
 const FAR_BEHIND: i64 = -2 * YEAR_SECONDS;
 
 struct Machine {
@@ -44,20 +49,24 @@ struct Machine {
 fn keys_end_at_their_deadlines_whatever_the_clocks_do() {
     for seed in test_size::seeds(test_size::sized(1..4, 1..30)) {
         println!("seed {seed}");
-        let mut machine = Machine {
-            rng: ChaCha8Rng::seed_from_u64(seed),
-            clocks: Clocks::new(),
-            now: 0,
-            wall_error: 0,
-            has_faults: false,
-            knows_time: true,
-            deadlines: BTreeMap::new(),
-        };
-        let mut disk = Disk::new(Image::default());
-        for run in 0..RUNS {
-            machine.has_faults = run >= RUNS_WITHOUT_FAULTS;
-            disk = machine.run(disk, run);
-        }
+        Draw::new(seed).run(|| run_seed(seed, RUNS));
+    }
+}
+
+pub(super) fn run_seed(seed: u64, runs: usize) {
+    let mut machine = Machine {
+        rng: ChaCha8Rng::seed_from_u64(seed),
+        clocks: Clocks::new(),
+        now: 0,
+        wall_error: 0,
+        has_faults: false,
+        knows_time: true,
+        deadlines: BTreeMap::new(),
+    };
+    let mut disk = Disk::new(Image::default());
+    for run in 0..runs {
+        machine.has_faults = run >= RUNS_WITHOUT_FAULTS;
+        disk = machine.run(disk, run);
     }
 }
 
@@ -88,6 +97,9 @@ impl Machine {
             self.check(&store);
             self.step(&store);
         }
+        if run == RUN_WITH_RESTORE {
+            self.check_restored(&store);
+        }
         let disk = if self.rng.random() { disk.power_cut(0) } else { disk };
         drop(store);
         self.move_clocks();
@@ -110,7 +122,9 @@ impl Machine {
         let seconds = self.rng.random_range(2..=MAX_TTL_SECONDS);
         let ttl = Duration::from_secs(seconds);
         let mut deadline = self.now + seconds;
-        match self.rng.random_range(0..11) {
+        match self.rng.random_range(0..13) {
+            11 => return self.put_behind_transaction(store, ttl),
+            12 => return self.put_in_transaction(store),
             10 => {
                 store.put_with_lease(&key, "", store.grant_lease(ttl).unwrap()).unwrap();
             }
@@ -137,6 +151,71 @@ impl Machine {
             assert!(store.view().unwrap().entry(&key).unwrap().is_none_or(|entry| entry.version == 1));
         }
         self.deadlines.insert(key, deadline);
+    }
+
+    /// A batch meets the keys that have expired while a transaction has held their deletions back.
+    fn put_behind_transaction(&mut self, store: &Store, ttl: Duration) {
+        let keys = self.some_keys();
+        let batch_with = |ttl| {
+            let mut batch = Batch::new();
+            keys.iter().for_each(|key| _ = batch.put_with_ttl(key, "", ttl));
+            batch
+        };
+        store.write(&batch_with(SHORT_TTL)).unwrap();
+        self.after_puts(store, keys.clone(), self.now + SHORT_TTL.as_secs());
+        let batch = batch_with(ttl);
+        // The batch must not wait for memory before it is queued.
+        store.member().checkpoint().unwrap();
+        std::thread::scope(|scope| {
+            let txn = store.begin_exclusive().unwrap();
+            self.move_clocks();
+            let written = enqueue(scope, store, || store.write(&batch));
+            drop(txn);
+            written.join().unwrap().unwrap();
+        });
+        self.after_puts(store, keys, self.now + ttl.as_secs());
+    }
+
+    /// Ascending puts that outgrow the buffer, perhaps with a read after them, begin while keys are expired.
+    fn put_in_transaction(&mut self, store: &Store) {
+        let keys = self.some_keys();
+        self.move_clocks();
+        let mut txn = store.begin_exclusive().unwrap();
+        keys.iter().for_each(|key| txn.put(key, [1; 400]).unwrap());
+        if self.rng.random() {
+            let expected = BTreeSet::from_iter(self.live_keys().into_iter().chain(keys.clone()));
+            assert!(txn.keys(..).map(Result::unwrap).eq(expected.iter().map(String::as_bytes)));
+            assert_eq!(txn.count(..), Ok(expected.len() as u64));
+        }
+        txn.commit().unwrap();
+        self.after_puts(store, keys, u64::MAX);
+    }
+
+    fn some_keys(&mut self) -> Vec<String> {
+        (0..KEYS).filter(|_| self.rng.random_ratio(2, 3)).map(key).collect()
+    }
+
+    fn after_puts(&mut self, store: &Store, keys: Vec<String>, deadline: u64) {
+        let (live, view) = (self.live_keys(), store.view().unwrap());
+        for key in keys {
+            assert_eq!(view.entry(&key).unwrap().unwrap().version > 1, live.contains(&key), "{key}");
+            self.deadlines.insert(key, deadline);
+        }
+    }
+
+    /// A store that is restored from a snapshot has the same deadlines.
+    fn check_restored(&self, store: &Store) {
+        let dir = harness::test_support::memory_dir();
+        let snapshot = dir.path().join("snapshot");
+        store.snapshot(&snapshot).unwrap();
+        let restored =
+            self.clocks.add_to(workload::options()).restore(&snapshot, dir.path().join("restored")).unwrap();
+        self.check(&restored);
+        for entry in restored.range(..).unwrap().map(Result::unwrap) {
+            let left = entry.lease.map(|lease| restored.time_to_live(lease).unwrap().as_secs());
+            let deadline = self.deadlines[str::from_utf8(&entry.key).unwrap()];
+            assert_eq!(left.map_or(u64::MAX, |left| self.now + left), deadline);
+        }
     }
 
     fn move_clocks_while_deletions_wait(&mut self, store: &Store) {

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::thread::{self, Scope};
 
+use base::thresholds::inherited;
 use graven::{Error, LeaseId, Result, Store, Transaction};
-use harness::test_support::wait_until;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
+use super::groups::enqueue;
 use super::naive::{Key, Range, Record, Write};
-use super::transactions::write_to;
-use super::{TTL, Test};
+use super::transactions::{try_write_to, write_to};
+use super::{TTL, Test, to_batch};
 use crate::setup::with_effects;
 
 /// Each queued transaction changes this key, so the first attempt of a closure has a conflict.
@@ -67,9 +68,8 @@ impl Read {
 impl Test<'_> {
     /// What a closure has read in its last attempt must be one revision, with or without a commit.
     pub(super) fn use_closure(&mut self, store: &Store) {
-        // The order of the queue is known only while nothing else joins it, and no write waits for memory.
         // A closure that becomes exclusive would wait for the blocked queue.
-        if self.environment.has_advanced_clock || self.environment.features.buffer_bytes.is_some() {
+        if !self.has_queue_alone() || self.environment.features.buffer_bytes.is_some() {
             return;
         }
         let lease = store.grant_lease(TTL).unwrap();
@@ -77,10 +77,7 @@ impl Test<'_> {
         self.model.leases.insert(lease);
         let leased = [Write::Put(key.clone(), b"leased"[..].into(), Some(lease))];
         assert_eq!(store.put_with_lease(&key, "leased", lease), self.apply(&leased));
-        if self.environment.settings.limits_memory() {
-            self.environment.wait_for_defragmentation();
-            store.member().checkpoint().unwrap();
-        }
+        self.free_memory(store);
 
         let queue = self.queue(lease);
         let reads = self.reads(key);
@@ -126,7 +123,38 @@ impl Test<'_> {
         self.outcomes.insert(if attempts == 2 { "second attempt" } else { "third attempt" });
     }
 
-    /// A transaction that deletes a range would keep the closure from running.
+    /// A closure of any size, whose first attempt may have read what another thread then changes.
+    pub(super) fn use_large_closure(&mut self, store: &Store) {
+        let key = self.inputs.key();
+        let reads = self.reads(key);
+        let other_writes = self.inputs.writes(&self.model, 1..4);
+        let mut writes = if self.inputs.0.random() {
+            self.inputs.ascending_puts()
+        } else {
+            self.inputs.writes(&self.model, 1..30)
+        };
+        writes.push(Write::Put(RESULT.into(), [].into(), None));
+
+        let mut found = Vec::new();
+        let mut attempts = 0;
+        let result = store.transaction(with_effects(|txn| {
+            attempts += 1;
+            found = reads.iter().map(|read| read.real(txn)).collect::<Result<_>>()?;
+            if attempts == 1 {
+                let batch = to_batch(&other_writes);
+                let written = thread::scope(|scope| scope.spawn(inherited(|| store.write(&batch))).join());
+                assert_eq!(written.unwrap(), self.apply(&other_writes));
+            }
+            writes.iter().try_for_each(|write| try_write_to(txn, write))
+        }));
+        assert!(reads.iter().map(|read| read.expected(self.model.now())).eq(found), "attempt {attempts}");
+        assert_eq!(result, self.apply(&writes).map(drop));
+        if attempts > 1 && self.environment.features.buffer_bytes.is_some() {
+            self.outcomes.insert("repeated large closure");
+        }
+    }
+
+    /// A transaction that deletes a range, or is too large to be pending, would keep the closure from running.
     fn queue(&mut self, lease: LeaseId) -> Vec<Queued> {
         let mut queue = Vec::from_iter(self.inputs.0.random_ratio(2, 3).then_some(Queued::Revocation(lease)));
         for number in 0..self.inputs.0.random_range(1..3) {
@@ -134,6 +162,9 @@ impl Test<'_> {
             let mut writes = vec![self.inputs.write(&self.model)];
             writes.retain(|write| matches!(write, Write::Put(..) | Write::Delete(Range::Key(_))));
             writes.push(Write::Put(CONTENDED.into(), unique.as_bytes().into(), None));
+            if to_batch(&writes).size_bytes() > graven::MAX_PENDING_BYTES.get() {
+                writes.remove(0);
+            }
             queue.push(Queued::Transaction(writes));
         }
         queue.shuffle(&mut self.inputs.0);
@@ -161,15 +192,12 @@ fn submit<'s>(
     store: &'s Store,
     queued: &Queued,
 ) -> thread::ScopedJoinHandle<'s, Result<i64>> {
-    let before = store.member().queued_requests();
-    let thread = match queued {
+    match queued {
         Queued::Transaction(writes) => {
             let mut txn = store.begin().unwrap();
             writes.iter().for_each(|write| write_to(&mut txn, write));
-            scope.spawn(|| txn.commit())
+            enqueue(scope, store, || txn.commit())
         }
-        &Queued::Revocation(lease) => scope.spawn(move || store.revoke_lease(lease)),
-    };
-    wait_until("the request is queued", || store.member().queued_requests() > before);
-    thread
+        &Queued::Revocation(lease) => enqueue(scope, store, move || store.revoke_lease(lease)),
+    }
 }

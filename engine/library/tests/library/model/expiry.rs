@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use base::thresholds::Draw;
 use graven::{Batch, Store};
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 
 use super::features::Features;
-use super::naive::{Key, Range, Write};
+use super::naive::{Key, Range, Write, new_lease};
 use super::transactions::write_to;
 use super::{TTL, Test};
 
@@ -19,9 +20,11 @@ fn expiring_keys_agree_with_the_model() {
         let mut test = Test::new(seed, 0, &mut outcomes);
         for run in 0..3 {
             let features = Features::random(&mut test.inputs.0, run);
-            test.run(features, 200, |test, store| {
-                test.step(store);
-                test.use_expiring_key(store);
+            Draw::new(seed).run(|| {
+                test.run(features, 200, |test, store| {
+                    test.step(store);
+                    test.use_expiring_key(store);
+                })
             });
         }
     }
@@ -43,7 +46,6 @@ impl Test<'_> {
         }
     }
 
-    /// The model takes the new lease's id from the store.
     fn put_with_ttl(&mut self, store: &Store, key: Key) {
         let commit = |mut txn: graven::Transaction| txn.put_with_ttl(&key, "expiring", TTL).and(txn.commit());
         let revision = match self.inputs.0.random_range(0..4) {
@@ -52,10 +54,37 @@ impl Test<'_> {
             2 => store.begin().and_then(commit),
             _ => store.begin_exclusive().and_then(commit),
         };
-        let lease = store.view().unwrap().entry(&key).unwrap().unwrap().lease.unwrap();
+        let put = Write::Put(key, b"expiring"[..].into(), Some(new_lease()));
+        assert_eq!(revision, self.apply_with_ttl(store, &[put]));
+    }
+
+    /// Like [`Test::apply`], after the store has written. The model takes the id of [`new_lease`] from the store.
+    pub(super) fn apply_with_ttl(&mut self, store: &Store, writes: &[Write]) -> graven::Result<i64> {
+        let expiring = writes.iter().enumerate().find_map(|(index, write)| match write {
+            Write::Put(key, _, Some(lease))
+                if *lease == new_lease() && !writes[index + 1..].iter().any(|later| later.changes(key)) =>
+            {
+                Some(key)
+            }
+            _ => None,
+        });
+        // Later writes may have followed, but only in a store that keeps its history.
+        let revision = self.model.revision() + 1;
+        let Some((key, view)) = expiring.zip(store.view_at(revision).ok()) else { return self.apply(writes) };
+        let entry = view.entry(key).unwrap();
+        let Some(lease) =
+            entry.and_then(|entry| entry.lease).filter(|lease| !self.model.key_leases.contains(lease))
+        else {
+            return self.apply(writes);
+        };
+
+        let with_id = |write: &Write| match write.clone() {
+            Write::Put(key, value, Some(old)) if old == new_lease() => Write::Put(key, value, Some(lease)),
+            other => other,
+        };
         assert!(self.model.leases.insert(lease));
         self.model.key_leases.insert(lease);
-        assert_eq!(revision, self.apply(&[Write::Put(key, b"expiring"[..].into(), Some(lease))]));
+        self.apply(&Vec::from_iter(writes.iter().map(with_id)))
     }
 
     /// The transaction may first write or delete the key itself.

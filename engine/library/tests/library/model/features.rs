@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 
+use base::thresholds::inherited;
 use graven::{Error, Options, Store};
 use harness::fake_disk::FailingFile;
 use harness::test_support::wait_until;
@@ -27,6 +28,10 @@ pub(super) struct Features {
     pub(super) expires_leases: bool,
     pub(super) defragments_meanwhile: bool,
     pub(super) uses_keyspace: bool,
+    /// Longer segments take most of the time of a write that bypasses the log.
+    pub(super) has_long_segments: bool,
+    /// Whether it has loads and clearings.
+    pub(super) splits_writes: bool,
     /// So low that most exclusive transactions and closures write sorted files.
     pub(super) buffer_bytes: Option<usize>,
 }
@@ -55,7 +60,9 @@ impl Features {
             expires_leases: rng.random(),
             defragments_meanwhile: rng.random(),
             uses_keyspace: rng.random(),
-            buffer_bytes: [None, None, Some(0), Some(300)][rng.random_range(0..4)],
+            has_long_segments: rng.random_ratio(1, 4),
+            splits_writes: true,
+            buffer_bytes: [None, None, Some(0), Some(300), Some(3000)][rng.random_range(0..5)],
         }
     }
 }
@@ -64,7 +71,7 @@ impl Environment {
     pub(super) fn defragment(&mut self, store: &Store) {
         self.wait_for_defragmentation();
         let store = store.clone();
-        self.defragmentation = Some(thread::spawn(move || store.defragment()));
+        self.defragmentation = Some(thread::spawn(inherited(move || store.defragment())));
         if !self.features.defragments_meanwhile {
             self.wait_for_defragmentation();
         }
@@ -85,6 +92,12 @@ impl Test<'_> {
         println!("{features:?}\n{settings:?}");
         self.environment = Environment { features, settings, ..Environment::default() };
         let mut options = with_small_segments();
+        if !features.has_long_segments {
+            options = options.member_options(|member| {
+                member.wal.segment_bytes = 256 << 10;
+                member.wal.fill = wal::Fill::Allocate;
+            });
+        }
         if features.expires_leases {
             options = self.environment.clock.attach(options);
         }
@@ -96,15 +109,22 @@ impl Test<'_> {
         let directories = self.directories.get_or_insert_with(first);
         if features.is_restored {
             let snapshot = directories.data.join("snapshot");
-            let store = settings.apply(options.clone(), directories).open(&directories.data).unwrap();
+            let store =
+                settings.apply(options.clone(), self.history, directories).open(&directories.data).unwrap();
             store.snapshot(&snapshot).unwrap();
             *directories = settings.directories(&directories.data.join("restored"));
-            let restored = settings.apply(options.clone(), directories).restore(&snapshot, &directories.data);
+            let restored = settings
+                .apply(options.clone(), self.history, directories)
+                .restore(&snapshot, &directories.data);
             let restored = restored.unwrap();
             self.model.restored_at(restored.revision().unwrap());
+            // A restore ends the feed.
+            if self.feed.take().is_some() {
+                assert_eq!(restored.remove_feed(super::feeds::NAME), Ok(true));
+            }
             restored.close().unwrap();
         }
-        options = settings.apply(options, directories);
+        options = settings.apply(options, self.history, directories);
 
         // The pages that a reader holds would keep a full disk from recovering.
         if settings.read_only && !features.fills_disk {

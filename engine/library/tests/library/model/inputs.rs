@@ -1,5 +1,6 @@
 //! Random keys, ranges, writes and conditions.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -47,9 +48,24 @@ impl Inputs {
     }
 
     /// Some values are large enough to fill the queue of a watcher.
-    fn value(&mut self) -> Rc<[u8]> {
-        let length = if self.0.random_ratio(1, 25) { 90_000 } else { self.0.random_range(0..3) };
-        vec![self.0.random_range(0..2); length].into()
+    pub(super) fn value(&mut self) -> Rc<[u8]> {
+        match self.0.random_range(0..25) {
+            0 => vec![self.0.random_range(0..2); 90_000].into(),
+            1..5 => vec![self.0.random::<u8>(); self.0.random_range(3..200)].into(),
+            _ => vec![self.0.random_range(0..2); self.0.random_range(0..3)].into(),
+        }
+    }
+
+    /// Puts of ascending keys, without leases.
+    pub(super) fn ascending_puts(&mut self) -> Vec<Write> {
+        // The longer series fill several tiny segments of the base.
+        let count = if self.0.random() { self.0.random_range(1..20) } else { self.0.random_range(60..120) };
+        let keys = BTreeSet::from_iter((0..count).map(|_| self.key()));
+        keys.into_iter().map(|key| Write::Put(key, self.value(), None)).collect()
+    }
+
+    pub(super) fn writes(&mut self, model: &Model, count: std::ops::Range<usize>) -> Vec<Write> {
+        (0..self.0.random_range(count)).map(|_| self.write(model)).collect()
     }
 
     pub(super) fn write(&mut self, model: &Model) -> Write {

@@ -1,24 +1,32 @@
 //! Random calls of the whole API, compared with a naive model. `features.rs` varies the state of the store, and
-//! `settings.rs` its options. `large_writes/` has the writes that are too large for that model, and `clocks.rs`
-//! has deadlines.
+//! `settings.rs` its options. Each seed also shrinks the thresholds, and `thresholds.rs` checks that this reaches all
+//! their paths. `large_writes/` has the writes that are too large for that model, and `clocks.rs` has deadlines.
 
 mod clocks;
 mod closures;
 mod expiry;
 mod features;
+mod feeds;
+mod groups;
+mod history;
 mod inputs;
 mod keyspaces;
 mod large_writes;
+mod migrations;
 mod naive;
+mod pieces;
 mod settings;
+mod thresholds;
 mod transactions;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use base::thresholds::Draw;
 use features::{Environment, Features};
 use graven::{Batch, Error, LeaseId, Store, View, Watcher};
 use harness::test_size::sized;
+use history::History;
 use inputs::Inputs;
 use naive::{Model, Range, Record, Write};
 use rand::RngExt as _;
@@ -36,8 +44,8 @@ const TTL: Duration = Duration::from_secs(1_000_000);
 #[test]
 fn the_store_agrees_with_the_model() {
     let mut outcomes = BTreeSet::new();
-    for seed in harness::test_size::seeds(sized(1..3, DEFAULT_SEEDS)) {
-        run_seed(seed, &mut outcomes);
+    for seed in harness::test_size::seeds(sized(1..2, DEFAULT_SEEDS)) {
+        Draw::new(seed).run(|| run_seed(seed, &mut outcomes));
     }
     let of_writes = ["condition false", "condition true", "unknown lease"];
     let of_watches = ["events", "previous value", "watch compacted"];
@@ -48,11 +56,11 @@ fn the_store_agrees_with_the_model() {
     if harness::test_size::has_usual_seeds() {
         // What a full disk accepts depends on the background threads, and so does the rest of that history.
         for seed in DEFAULT_SEEDS.end..2 * DEFAULT_SEEDS.end {
-            if outcomes != expected {
-                run_seed(seed, &mut outcomes);
+            if !outcomes.is_superset(&expected) {
+                Draw::new(seed).run(|| run_seed(seed, &mut outcomes));
             }
         }
-        assert_eq!(outcomes, expected, "the seeds do not reach every outcome");
+        assert!(outcomes.is_superset(&expected), "no seed reaches {:?}", expected.difference(&outcomes));
     }
 }
 
@@ -70,9 +78,12 @@ struct Test<'o> {
     inputs: Inputs,
     model: Model,
     environment: Environment,
+    history: History,
     views: Vec<View>,
     watches: Vec<Watch>,
     transactions: Vec<transactions::Open>,
+    load: Option<pieces::Load>,
+    feed: Option<feeds::StoredFeed>,
     /// The range and the revision of each watch of the previous run.
     resumed: Vec<(Range, i64)>,
     /// The options decide which watches are left, so their use must not take from `inputs`.
@@ -94,6 +105,21 @@ struct Watch {
     /// The revision at which the watcher was created.
     created: i64,
     with_previous: bool,
+    /// It may have begun during a direct load.
+    may_miss_load: bool,
+}
+
+fn to_batch(writes: &[Write]) -> Batch {
+    let mut batch = Batch::new();
+    for write in writes {
+        match write {
+            Write::Put(key, value, None) => batch.put(key, value),
+            Write::Put(key, value, Some(lease)) => batch.put_with_lease(key, value, *lease),
+            Write::Delete(Range::Key(key)) => batch.delete(key),
+            Write::Delete(range) => batch.delete_range(range.real()),
+        };
+    }
+    batch
 }
 
 impl<'o> Test<'o> {
@@ -103,6 +129,9 @@ impl<'o> Test<'o> {
             inputs: Inputs(generator(seed, 0)),
             model: Model::new(),
             environment: Environment::default(),
+            history: History::default(),
+            load: None,
+            feed: None,
             views: Vec::new(),
             watches: Vec::new(),
             transactions: Vec::new(),
@@ -119,6 +148,7 @@ impl<'o> Test<'o> {
     /// Opens the store, resumes watches, makes random calls and closes it.
     fn run(&mut self, features: Features, steps: usize, step: fn(&mut Self, &Store)) {
         let store = self.open(features);
+        self.follow_retention(&store);
         self.check_state(&store);
         for (range, after) in std::mem::take(&mut self.resumed) {
             self.watch(&store, range, Some(after));
@@ -126,6 +156,7 @@ impl<'o> Test<'o> {
         let reader = if self.environment.settings.shared { self.open_read_only() } else { None };
         for number in 1..=steps {
             step(self, &store);
+            self.follow_retention(&store);
             self.record_answers(&store);
             if let Some(reader) = reader.as_ref().filter(|_| number.is_multiple_of(STEPS_PER_REFRESH)) {
                 store.sync().unwrap();
@@ -133,9 +164,13 @@ impl<'o> Test<'o> {
                 self.check_contents(reader);
             }
         }
+        self.end_load(&store);
         self.check_contents(&store);
 
         self.transactions.clear();
+        if let Some(feed) = &mut self.feed {
+            feed.open = None;
+        }
         self.environment.wait_for_defragmentation();
         store.close().unwrap();
         for view in std::mem::take(&mut self.views) {
@@ -148,7 +183,7 @@ impl<'o> Test<'o> {
     }
 
     fn step(&mut self, store: &Store) {
-        match self.inputs.0.random_range(0..140) {
+        match self.inputs.0.random_range(0..146) {
             0..25 => self.write_one(store),
             25..50 => self.write_batch(store),
             50..60 => self.open_view(store),
@@ -156,11 +191,7 @@ impl<'o> Test<'o> {
                 let view = self.views[self.inputs.0.random_range(0..self.views.len())].clone();
                 self.check_view(&view);
             }
-            66..71 => {
-                let after = self.inputs.0.random_bool(0.5).then(|| self.inputs.revision(&self.model));
-                let range = self.inputs.range();
-                self.watch(store, range, after);
-            }
+            66..71 => self.watch_randomly(store),
             71..85 => self.receive(),
             85..93 => self.use_lease(store),
             93..95 => self.compact(store),
@@ -172,6 +203,11 @@ impl<'o> Test<'o> {
             132..138 => self.use_keyspace(store),
             138 if self.inputs.0.random_ratio(1, 3) => self.expire_lease(store),
             139 => self.fill_disk(store),
+            140 => self.use_loader(store),
+            141 => self.clear_range(store),
+            142 => self.write_group(store),
+            143 => self.use_large_closure(store),
+            144 | 145 => self.use_feed(store),
             _ => self.check_state(store),
         }
     }
@@ -187,7 +223,7 @@ impl<'o> Test<'o> {
 
     fn check_contents(&self, store: &Store) {
         assert_eq!(store.revision(), Ok(self.model.revision()));
-        assert_eq!(store.oldest_revision(), Ok(self.model.oldest));
+        self.check_oldest(store.oldest_revision().unwrap());
         assert_eq!(store.leases().unwrap(), Vec::from_iter(self.model.leases.iter().copied()));
         let view = store.view().unwrap();
         let entries = view.range(..).map(Result::unwrap).map(|entry| (entry.key.to_vec(), Record::of(entry)));
@@ -217,18 +253,9 @@ impl<'o> Test<'o> {
     }
 
     fn write_batch(&mut self, store: &Store) {
-        let count = self.inputs.0.random_range(0..12);
-        let writes: Vec<_> = (0..count).map(|_| self.inputs.write(&self.model)).collect();
-        let mut batch = Batch::new();
-        for write in &writes {
-            match write {
-                Write::Put(key, value, None) => batch.put(key, value),
-                Write::Put(key, value, Some(lease)) => batch.put_with_lease(key, value, *lease),
-                Write::Delete(Range::Key(key)) => batch.delete(key),
-                Write::Delete(range) => batch.delete_range(range.real()),
-            };
-        }
-        assert_eq!(batch.len(), count);
+        let writes = self.inputs.writes(&self.model, 0..12);
+        let batch = to_batch(&writes);
+        assert_eq!(batch.len(), writes.len());
         let count = self.inputs.0.random_range(0..3);
         let (conditions, results): (Vec<_>, Vec<_>) =
             (0..count).map(|_| self.inputs.condition(&self.model)).unzip();
@@ -249,7 +276,8 @@ impl<'o> Test<'o> {
         match &result {
             Ok(_) => assert!((self.model.oldest..=self.model.revision()).contains(&revision)),
             Err(Error::Compacted { oldest, .. }) => {
-                assert!(*oldest == self.model.oldest && revision < *oldest)
+                self.check_oldest(*oldest);
+                assert!(revision < *oldest);
             }
             Err(Error::FutureRevision { current, .. }) => {
                 assert!(*current == self.model.revision() && revision > *current)
@@ -307,6 +335,12 @@ impl<'o> Test<'o> {
         }
     }
 
+    fn watch_randomly(&mut self, store: &Store) {
+        let after = self.inputs.0.random_bool(0.5).then(|| self.inputs.revision(&self.model));
+        let range = self.inputs.range();
+        self.watch(store, range, after);
+    }
+
     fn watch(&mut self, store: &Store, range: Range, after: Option<i64>) {
         if self.watches.len() == 8 {
             return;
@@ -319,7 +353,7 @@ impl<'o> Test<'o> {
         let Some(watcher) = self.if_readable(after, watcher) else { return };
         let with_previous = self.watch_rng.random_bool(0.5);
         let watcher = if with_previous { watcher.with_previous() } else { watcher };
-        self.watches.push(Watch { watcher, range, after, created, with_previous });
+        self.watches.push(Watch { watcher, range, after, created, with_previous, may_miss_load: false });
     }
 
     fn receive(&mut self) {
@@ -354,7 +388,15 @@ impl<'o> Test<'o> {
                 }
                 (Err(Error::Compacted { oldest, .. }), expected) => {
                     let is_behind = expected.is_some() || watch.after < watch.created;
-                    assert!(is_behind && oldest == self.model.oldest && watch.after < oldest);
+                    self.check_oldest(oldest);
+                    assert!((is_behind || watch.may_miss_load) && watch.after < oldest);
+                    // The retention may compact between the start of a watch and its request for previous values.
+                    let is_held = self.history.max_held_bytes.is_none()
+                        && !(watch.with_previous && watch.after < watch.created);
+                    assert!(
+                        !is_held || watch.after < self.model.compacted_by_call,
+                        "the retention has ended a watch"
+                    );
                     self.outcomes.insert("watch compacted");
                     return;
                 }
@@ -387,8 +429,16 @@ impl<'o> Test<'o> {
 
     fn compact(&mut self, store: &Store) {
         let revision = self.inputs.revision(&self.model);
-        if self.if_readable(revision.max(self.model.oldest), store.compact(revision)).is_some() {
+        let is_held = self.is_held_by_feed(revision);
+        let result = store.compact(revision);
+        if is_held && matches!(result, Err(Error::Rejected { .. })) {
+            return;
+        }
+        if self.if_readable(revision.max(self.model.oldest), result).is_some() {
+            // A feed that is too far behind has ended.
+            assert!(!is_held || self.history.max_held_bytes.is_some(), "the feed needs revision {revision}");
             self.model.oldest = self.model.oldest.max(revision);
+            self.model.compacted_by_call = self.model.compacted_by_call.max(revision);
         }
     }
 }

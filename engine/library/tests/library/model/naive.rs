@@ -8,6 +8,11 @@ use graven::{Entry, KeyRange, LeaseId};
 
 pub(super) type Key = Vec<u8>;
 
+/// The lease of a put with a TTL, until the store has given it an id.
+pub(super) fn new_lease() -> LeaseId {
+    LeaseId::new(-8).unwrap()
+}
+
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Record {
     pub(super) value: Rc<[u8]>,
@@ -32,6 +37,8 @@ pub(super) enum Range {
 }
 
 impl Range {
+    pub(super) const ALL: Range = Range::Bounds(Bound::Unbounded, Bound::Unbounded);
+
     pub(super) fn contains(&self, key: &Key) -> bool {
         match self {
             Range::Key(only) => key == only,
@@ -55,6 +62,15 @@ pub(super) enum Write {
     Delete(Range),
 }
 
+impl Write {
+    pub(super) fn changes(&self, key: &Key) -> bool {
+        match self {
+            Write::Put(written, ..) => written == key,
+            Write::Delete(range) => range.contains(key),
+        }
+    }
+}
+
 /// A key, and its records before and after a revision.
 pub(super) type Change = (Key, Option<Record>, Option<Record>);
 
@@ -63,6 +79,8 @@ pub(super) struct Model {
     /// Those of the states. A restore leaves a gap.
     revisions: Vec<i64>,
     pub(super) oldest: i64,
+    /// The revision of the last compaction by a call, which overtakes watchers.
+    pub(super) compacted_by_call: i64,
     pub(super) leases: BTreeSet<LeaseId>,
     /// The leases of puts with a TTL, which end when they have no key.
     pub(super) key_leases: BTreeSet<LeaseId>,
@@ -74,6 +92,7 @@ impl Model {
             states: vec![BTreeMap::new()],
             revisions: vec![1],
             oldest: 1,
+            compacted_by_call: 1,
             leases: BTreeSet::new(),
             key_leases: BTreeSet::new(),
         }

@@ -1,14 +1,16 @@
 //! One history under all options: the calls of a seed run under several random sets of options, and must get the same
 //! answers.
 //!
-//! The options have a generator of their own, so they cannot change the calls. Two answers depend on them by design.
-//! A full disk refuses the writes that the options have made too large, so these runs fill none. And a watcher that has
-//! to read the history may find it compacted, so only its events must be the model's.
+//! The options have a generator of their own, so they cannot change the calls. Three answers depend on them by design.
+//! A full disk refuses the writes that the options have made too large, so these runs fill none. The memory decides where
+//! loads and clearings are split, so they have none. And a watcher that has to read the history may find it compacted, so
+//! only its events must be the model's.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use base::thresholds::Draw;
 use graven::{Options, Retention, Store};
 use harness::test_size::sized;
 use rand::seq::IndexedRandom as _;
@@ -16,6 +18,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::features::Features;
+use super::history::History;
 use super::{DEFAULT_SEEDS, RUNS_PER_SEED, STEPS_PER_RUN, Test};
 use crate::manual::option_names;
 use crate::setup::in_memory_of;
@@ -93,8 +96,9 @@ fn answers_under(seed: u64, set: u64) -> Vec<Answers> {
     let mut outcomes = BTreeSet::new();
     let mut test = Test::new(seed, set, &mut outcomes);
     for run in 0..RUNS_PER_SEED {
-        let features = Features { fills_disk: false, ..Features::random(&mut test.inputs.0, run) };
-        test.run(features, sized(100, STEPS_PER_RUN), Test::step);
+        let features =
+            Features { fills_disk: false, splits_writes: false, ..Features::random(&mut test.inputs.0, run) };
+        Draw::new(seed).run(|| test.run(features, sized(100, STEPS_PER_RUN), Test::step));
     }
     test.answers
 }
@@ -143,19 +147,23 @@ impl Settings {
         }
     }
 
-    /// Whether writes may have to wait for a checkpoint.
-    pub(super) fn limits_memory(self) -> bool {
-        self.memory_bytes.is_some() || self.shared
-    }
-
     /// For a store that is created or restored in `data`.
     pub(super) fn directories(self, data: &Path) -> Directories {
         Directories { data: data.to_owned(), log: self.wal_dir.then(|| data.with_extension("log")) }
     }
 
-    pub(super) fn apply(self, options: Options, directories: &Directories) -> Options {
-        let mut options = options
-            .retention(self.retention.unwrap_or(Retention::All))
+    pub(super) fn shape_base(self, options: Options) -> Options {
+        options.member_options(|member| {
+            member.forces_blind_puts = self.forces_blind_puts;
+            if self.has_tiny_segments {
+                member.base_shape = engine::BaseShape::TINY;
+            }
+        })
+    }
+
+    pub(super) fn apply(self, options: Options, history: History, directories: &Directories) -> Options {
+        let mut options = history
+            .apply(options, self.retention.unwrap_or(Retention::All))
             .create_if_missing(self.create_if_missing || !directories.data.exists())
             .lock_timeout(self.lock_timeout)
             .deadlock_timeout(self.deadlock_timeout)
@@ -163,13 +171,8 @@ impl Settings {
             .sync_writes(self.sync_writes)
             .buffer_writes(self.buffer_writes)
             .read_back(self.read_back)
-            .cores(self.cores)
-            .member_options(|member| {
-                member.forces_blind_puts = self.forces_blind_puts;
-                if self.has_tiny_segments {
-                    member.base_shape = engine::BaseShape::TINY;
-                }
-            });
+            .cores(self.cores);
+        options = self.shape_base(options);
         options = self.file_mode.into_iter().fold(options, Options::file_mode);
         options = self.memory_bytes.into_iter().fold(options, Options::memory_bytes);
         options = self.compression.into_iter().fold(options, Options::compression);
@@ -188,7 +191,7 @@ impl Test<'_> {
         self.answers.push(Answers {
             used_inputs: self.inputs.0.get_word_pos(),
             revision: self.model.ordinal(view.revision()),
-            oldest_revision: self.model.ordinal(store.oldest_revision().unwrap()),
+            oldest_revision: self.model.ordinal(self.model.oldest),
             keys: view.count(..).unwrap(),
         });
     }

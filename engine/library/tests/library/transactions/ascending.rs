@@ -105,3 +105,21 @@ fn any_call_after_a_direct_load_keeps_all_its_puts() {
         assert_eq!(view.entry("row/01500 between").unwrap().unwrap().mod_revision, earlier);
     }
 }
+
+/// The small put waits for a segment of the base, so its record follows that of the large one.
+#[test]
+fn the_puts_at_the_start_of_a_direct_load_are_read_and_replaced() {
+    let options = small().member_options(|member| {
+        member.buffer_bytes = Some(0);
+        member.max_held_bytes = 1;
+    });
+    let (_dir, store) = new_store(&options);
+    let mut txn = store.begin_exclusive().unwrap();
+    for (key, bytes) in [("a", 10), ("b", 10), ("c", 100_000), ("d", 10)] {
+        txn.put(key, vec![1; bytes]).unwrap();
+    }
+    assert_eq!(Vec::from_iter(txn.keys(..).map(Result::unwrap)), [b"a", b"b", b"c", b"d"]);
+    txn.put("b", "replaced").unwrap();
+    txn.commit().unwrap();
+    assert_eq!(store.get("b").unwrap().unwrap(), b"replaced");
+}

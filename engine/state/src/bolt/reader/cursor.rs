@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use crate::bolt::node::{MAX_CACHED_BYTES, Node, Value};
 use crate::bolt::page::Kind;
-use crate::bolt::reader::{Bucket, Location, PageSet};
+use crate::bolt::reader::check::PageSet;
+use crate::bolt::reader::{Bucket, Location};
 use crate::bolt::{Error, Reader, Source};
 
 /// The maximum tree depth. Even with two children per branch, a deeper tree would run out of page numbers.

@@ -2,7 +2,7 @@
 //!
 //! Only a checkpoint releases the log, and frees the pages that overwrites have replaced. So the log grows by the bytes
 //! of the entries that the last checkpoint lacks, and the database by two or three times as many, because the sweep copies
-//! them. They may have a sixth of the data, or [`MIN_BYTES`]. The entries of new keys come on top, so
+//! them. They may have a sixth of the data, or [`MIN_LOG_BYTES`]. The entries of new keys come on top, so
 //! that a load needs few checkpoints.
 //!
 //! | entries after the last checkpoint | effect |
@@ -13,15 +13,17 @@
 
 use std::collections::VecDeque;
 
+use base::thresholds::crossed;
 use engine::{KeyRange, Store};
 
-/// A checkpoint's two syncs are cheap beside half of this.
-const MIN_BYTES: u64 = 12 << 20;
+use crate::thresholds::MIN_LOG_BYTES;
+
+/// The entries may have this fraction of the data.
 const DATA_DIVISOR: u64 = 6;
 /// The entries of new keys may have this fraction of the data. The log keeps its files for a while after a load.
 const NEW_KEYS_DIVISOR: u64 = 4;
-/// The distance between two marks.
-const MARK_BYTES: u64 = 256 << 10;
+/// The distance between two marks is this fraction of the least limit.
+const MARK_DIVISOR: u64 = 48;
 /// About what the log adds to an entry that is written alone.
 const ENTRY_OVERHEAD_BYTES: u64 = 128;
 
@@ -62,7 +64,7 @@ impl LogLimit {
             checkpointed: Mark::of(store, 0)?,
             later: VecDeque::new(),
             new_key_bytes: 0,
-            limit_bytes: MIN_BYTES,
+            limit_bytes: MIN_LOG_BYTES.get(),
         })
     }
 
@@ -78,7 +80,7 @@ impl LogLimit {
         // The data has the history too, so this is too much for a store with many overwrites.
         let new_key_bytes =
             |from: Mark, to: Mark| to.keys.saturating_sub(from.keys) * (data_bytes / to.keys.max(1));
-        if self.total_bytes >= newest.total_bytes + MARK_BYTES {
+        if self.total_bytes >= newest.total_bytes + MIN_LOG_BYTES.get() / MARK_DIVISOR {
             let mark = Mark::of(store, self.total_bytes)?;
             let added_bytes = new_key_bytes(newest, mark).min(mark.total_bytes - newest.total_bytes);
             newest = Mark { adding_bytes: newest.adding_bytes + added_bytes, ..mark };
@@ -94,7 +96,8 @@ impl LogLimit {
         self.new_key_bytes = new_key_bytes(self.checkpointed, newest)
             .min(newest.adding_bytes - self.checkpointed.adding_bytes)
             .min(data_bytes / NEW_KEYS_DIVISOR);
-        self.limit_bytes = MIN_BYTES.max(data_bytes.saturating_sub(store.unswept_bytes()) / DATA_DIVISOR);
+        self.limit_bytes =
+            MIN_LOG_BYTES.get().max(data_bytes.saturating_sub(store.unswept_bytes()) / DATA_DIVISOR);
         Ok(())
     }
 
@@ -102,8 +105,10 @@ impl LogLimit {
     pub(super) fn level(&self) -> LogLevel {
         let bytes = (self.total_bytes - self.checkpointed.total_bytes).saturating_sub(self.new_key_bytes);
         if bytes < self.limit_bytes / 2 {
-            LogLevel::Short
-        } else if bytes < self.limit_bytes / 4 * 3 {
+            return LogLevel::Short;
+        }
+        crossed!(MIN_LOG_BYTES);
+        if bytes < self.limit_bytes / 4 * 3 {
             LogLevel::NeedsCheckpoint
         } else if bytes < self.limit_bytes {
             LogLevel::Urgent

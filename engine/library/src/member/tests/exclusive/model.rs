@@ -2,6 +2,7 @@
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
+use base::thresholds::Draw;
 use engine::End;
 use harness::fake_disk::{DATABASE, Op};
 use harness::test_size::sized;
@@ -54,74 +55,78 @@ fn start_maintenance(rng: &mut ChaCha8Rng, member: &Member, revision: i64) {
 fn transactions_match_the_model_in_every_write_mode_beside_maintenance() {
     for seed in harness::test_size::seeds(0..sized(6, 60)) {
         println!("seed {seed}");
-        let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let disk = Disk::new(Image::default());
-        let dir = memory_dir();
-        let mut options =
-            Settings { syncs_writes: seed % 3 == 0, buffers_writes: seed % 3 == 2, ..options_on(&disk) };
-        options.compression = options.compression.enabled(seed % 2 == 0);
-        if seed % 4 >= 2 {
-            options.max_changed_bytes = Some(MEMORY_BYTES_FOR_EXTENTS);
-        }
-        // Maintenance needs a clock that runs.
-        options.clock = Arc::new(Instant::now);
-        let member = try_open(dir.path(), options).unwrap();
-        let watcher = watch(&member);
-        let lease = member.grant_lease(Duration::from_secs(100_000)).unwrap();
+        Draw::new(seed).run(|| run_seed(seed));
+    }
+}
 
-        let mut model = Model::new();
-        let mut last_commit = 0;
-        let mut held = Vec::new();
-        let mut durable = None;
-        for round in 0..8 {
-            let key = random_key(&mut rng);
-            let revision = put(&member, &key, b"logged").unwrap();
-            model.insert(key.into_bytes(), (b"logged".to_vec(), 0));
-            start_maintenance(&mut rng, &member, revision);
+fn run_seed(seed: u64) {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let disk = Disk::new(Image::default());
+    let dir = memory_dir();
+    let mut options =
+        Settings { syncs_writes: seed % 3 == 0, buffers_writes: seed % 3 == 2, ..options_on(&disk) };
+    options.compression = options.compression.enabled(seed % 2 == 0);
+    if seed % 4 >= 2 {
+        options.max_changed_bytes = Some(MEMORY_BYTES_FOR_EXTENTS);
+    }
+    // Maintenance needs a clock that runs.
+    options.clock = Arc::new(Instant::now);
+    let member = try_open(dir.path(), options).unwrap();
+    let watcher = watch(&member);
+    let lease = member.grant_lease(Duration::from_secs(100_000)).unwrap();
 
-            let mut transaction = member.begin_exclusive().unwrap();
-            let mut changed = model.clone();
-            for _ in 0..rng.random_range(1..6) {
-                let written = transaction.write_keys(|writer| {
-                    for _ in 0..rng.random_range(20..150) {
-                        write_randomly(&mut rng, writer, &mut changed, lease);
-                    }
-                });
-                written.unwrap();
-                if rng.random_bool(0.5) {
-                    assert!(contents(&transaction.view().unwrap()) == changed);
+    let mut model = Model::new();
+    let mut last_commit = 0;
+    let mut held = Vec::new();
+    let mut durable = None;
+    for round in 0..8 {
+        let key = random_key(&mut rng);
+        let revision = put(&member, &key, b"logged").unwrap();
+        model.insert(key.into_bytes(), (b"logged".to_vec(), 0));
+        start_maintenance(&mut rng, &member, revision);
+
+        let mut transaction = member.begin_exclusive().unwrap();
+        let mut changed = model.clone();
+        for _ in 0..rng.random_range(1..6) {
+            let written = transaction.write_keys(|writer| {
+                for _ in 0..rng.random_range(20..150) {
+                    write_randomly(&mut rng, writer, &mut changed, lease);
                 }
-            }
-            held.push((member.reader().view(), model.clone()));
-            held.push((transaction.view().unwrap(), changed.clone()));
-            if rng.random_bool(0.6) {
-                assert_eq!(transaction.commit().unwrap(), revision + 1);
-                durable = Some((disk.power_cut(seed), changed.clone()));
-                last_commit = revision + 1;
-                model = changed;
-            } else {
-                drop(transaction);
-            }
-
-            assert!(contents(&member.reader().view()) == model, "round {round}");
-            assert_eq!(member.shared.hub.last_in_history(), last_commit);
-            while held.len() > 3 {
-                let (view, model) = held.swap_remove(rng.random_range(0..held.len()));
-                assert!(contents(&view) == model, "round {round}");
+            });
+            written.unwrap();
+            if rng.random_bool(0.5) {
+                assert!(contents(&transaction.view().unwrap()) == changed);
             }
         }
-        drop(watcher);
-
-        member.revoke_lease(lease).unwrap();
-        model.retain(|_, (_, attached)| *attached == 0);
-        drop(held);
-        member.wait_for_compaction().unwrap();
-        member.defragment().unwrap();
-        assert!(contents(&member.reader().view()) == model);
-        assert_no_leak(member, &disk);
-        if let Some((disk, model)) = durable {
-            assert!(contents(&open_on(&disk, dir.path()).reader().view()) == model);
+        held.push((member.reader().view(), model.clone()));
+        held.push((transaction.view().unwrap(), changed.clone()));
+        if rng.random_bool(0.6) {
+            assert_eq!(transaction.commit().unwrap(), revision + 1);
+            durable = Some((disk.power_cut(seed), changed.clone()));
+            last_commit = revision + 1;
+            model = changed;
+        } else {
+            drop(transaction);
         }
+
+        assert!(contents(&member.reader().view()) == model, "round {round}");
+        assert_eq!(member.shared.hub.last_in_history(), last_commit);
+        while held.len() > 3 {
+            let (view, model) = held.swap_remove(rng.random_range(0..held.len()));
+            assert!(contents(&view) == model, "round {round}");
+        }
+    }
+    drop(watcher);
+
+    member.revoke_lease(lease).unwrap();
+    model.retain(|_, (_, attached)| *attached == 0);
+    drop(held);
+    member.wait_for_compaction().unwrap();
+    member.defragment().unwrap();
+    assert!(contents(&member.reader().view()) == model);
+    assert_no_leak(member, &disk);
+    if let Some((disk, model)) = durable {
+        assert!(contents(&open_on(&disk, dir.path()).reader().view()) == model);
     }
 }
 

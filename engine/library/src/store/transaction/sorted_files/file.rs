@@ -18,18 +18,15 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use base::thresholds::crossed;
 use bytes::{Buf as _, BufMut as _};
 use engine::{End, KeyRange};
 
 use super::temporary_file::{Location, TemporaryFile};
 use crate::store::transaction::writes::Write;
+use crate::thresholds::{FILE_BLOCK_BYTES, MAX_INLINE_BYTES};
 use crate::view::owned_iter::Side;
 use crate::{LeaseId, Result};
-
-/// A search reads and verifies one block for each level.
-const BLOCK_BYTES: usize = 4096;
-/// A longer value is stored outside of its leaf, so that a merge holds only one such value at a time.
-const MAX_INLINE_BYTES: usize = 1024;
 
 const DELETION: u8 = 0;
 const INLINE_PUT: u8 = 1;
@@ -94,7 +91,7 @@ struct Block {
 
 impl SortedFile {
     pub(super) fn blocks(&self) -> u64 {
-        self.storage.len() / BLOCK_BYTES as u64 + 1
+        self.storage.len() / FILE_BLOCK_BYTES.get() as u64 + 1
     }
 
     pub(super) fn may_contain(&self, key: &[u8]) -> bool {
@@ -144,12 +141,19 @@ impl FileWriter {
         })
     }
 
+    /// Whether it has a cell above `key`.
+    pub(super) fn is_past(&self, key: &[u8]) -> bool {
+        self.open_blocks.first().is_some_and(|leaf| leaf.last_key() > key)
+    }
+
     /// The keys must ascend.
     pub(super) fn push(&mut self, key: &[u8], write: &Write<'_>) -> Result<()> {
         let in_range = if self.ranges == Ranges::LastOpen { IN_RANGE } else { 0 };
-        let Some(value) = &write.value else { return self.push_to_leaf(key, &[DELETION | in_range]) };
+        let Some(value) = write.value.as_deref() else {
+            return self.push_to_leaf(key, &[DELETION | in_range]);
+        };
 
-        let is_inline = value.len() <= MAX_INLINE_BYTES;
+        let is_inline = value.len() <= MAX_INLINE_BYTES.get();
         let tag = if is_inline { INLINE_PUT } else { SEPARATE_PUT };
         let mut payload = std::mem::take(&mut self.payload);
         payload.clear();
@@ -158,6 +162,7 @@ impl FileWriter {
         if is_inline {
             payload.put_slice(value);
         } else {
+            crossed!(MAX_INLINE_BYTES, let value = &value[1..]);
             payload.put_slice(&self.storage.append(value)?.encode());
         }
         self.push_to_leaf(key, &payload)?;
@@ -190,6 +195,7 @@ impl FileWriter {
     }
 
     fn push_to_leaf(&mut self, key: &[u8], payload: &[u8]) -> Result<()> {
+        assert!(!self.is_past(key), "the keys of a sorted file ascend");
         if self.open_blocks.is_empty() {
             self.first_key = key.to_vec();
         }
@@ -202,7 +208,8 @@ impl FileWriter {
         }
         // With two cells in each block, each level has fewer blocks than the one below, however long the keys are.
         let block = &self.open_blocks[depth];
-        if block.bytes.len() >= BLOCK_BYTES && block.len() >= 2 {
+        if block.bytes.len() >= FILE_BLOCK_BYTES.get() && block.len() >= 2 {
+            crossed!(FILE_BLOCK_BYTES, self.open_blocks[depth].pop());
             self.write_block(depth)?;
         }
         self.open_blocks[depth].push(key, payload);
@@ -356,7 +363,7 @@ impl FileCursor {
 impl Block {
     /// The bytes must have passed their checksum.
     fn decode(bytes: Vec<u8>) -> Block {
-        let mut offsets = Vec::with_capacity(BLOCK_BYTES / 32);
+        let mut offsets = Vec::with_capacity(FILE_BLOCK_BYTES.real() / 32);
         let mut offset = 0;
         while offset < bytes.len() {
             offsets.push(offset);

@@ -34,19 +34,14 @@ use engine::{End, KeyRange};
 use super::writes::{Write, Writes};
 use crate::Result;
 use crate::store::Store;
+use crate::thresholds::{MAX_FILTER_BYTES, MERGE_WIDTH, SEARCHES_PER_MERGED_BLOCK};
 use crate::view::owned_iter::Side;
+use base::thresholds::crossed;
 use file::{FileCursor, FileWriter, SortedFile};
 use temporary_file::TemporaryFile;
 
 pub(super) use file::Kind;
 pub(super) use merge::{Change, Merge};
-
-/// Each level copies every write once more, and may leave one file fewer than this to each read.
-const MERGE_WIDTH: usize = 16;
-/// Copying a block in a merge takes about as long as this many searches in a file.
-const SEARCHES_PER_MERGED_BLOCK: u64 = 4;
-/// The filter's memory does not grow with the keys. This much serves about 30 million keys well.
-const MAX_FILTER_BYTES: usize = 32 << 20;
 
 /// The sorted files of a transaction.
 #[derive(Default)]
@@ -113,17 +108,18 @@ impl SortedFiles {
 
     pub(super) fn begin_file<'s>(&'s mut self, store: &'s Store) -> NewFile<'s> {
         let buffer_bytes = self.max_buffer_bytes.unwrap_or(store.sequencer.buffer_bytes);
-        self.filter_bytes = (buffer_bytes / 2).min(MAX_FILTER_BYTES);
+        self.filter_bytes = (buffer_bytes / 2).min(MAX_FILTER_BYTES.get());
         NewFile { store, sorted_files: self, writer: None, is_continuation: false }
     }
 
     /// Merges all files once the searches in several of them have taken as long as that will.
     pub(super) fn merge_for_reads(&mut self, store: &Store) {
         let blocks: u64 = self.files.iter().map(|file| file.blocks()).sum();
-        if self.files.len() < 2 || self.extra_searches.get() < SEARCHES_PER_MERGED_BLOCK * blocks {
+        if self.files.len() < 2 || self.extra_searches.get() < SEARCHES_PER_MERGED_BLOCK.get() * blocks {
             return;
         }
         self.extra_searches.set(0);
+        crossed!(SEARCHES_PER_MERGED_BLOCK, self.files.reverse());
         // After an error, such as on a full disk, the files are unchanged. Reads then only stay slower.
         let _ = self.merge_from(store, 0, self.files[0].level);
     }
@@ -141,6 +137,7 @@ impl SortedFiles {
 
     fn build_filter(&self) -> Result<KeyFilter> {
         let mut filter = KeyFilter::new(self.filter_bytes);
+        crossed!(MAX_FILTER_BYTES, return Ok(filter));
         let mut merge = Merge::new(&self.files, &KeyRange::all(), Side::Front)?;
         while let Some(key) = merge.key() {
             if !merge.is_at_bound() {
@@ -156,11 +153,12 @@ impl SortedFiles {
     }
 
     fn merge_full_levels(&mut self, store: &Store) -> Result<()> {
-        while let Some(first) = self.files.len().checked_sub(MERGE_WIDTH) {
+        while let Some(first) = self.files.len().checked_sub(MERGE_WIDTH.get()) {
             let level = self.files[first].level;
             if self.files[first..].iter().any(|file| file.level != level) {
                 break;
             }
+            crossed!(MERGE_WIDTH, self.files.remove(first));
             self.merge_from(store, first, level + 1)?;
         }
         Ok(())
@@ -213,8 +211,11 @@ impl NewFile<'_> {
         self.finish()
     }
 
-    /// The keys must ascend.
+    /// A key that is below the previous one begins another file, so nearly all keys should ascend.
     pub(super) fn push(&mut self, key: &[u8], write: &Write<'_>) -> Result<()> {
+        if self.writer.as_ref().is_some_and(|writer| writer.is_past(key)) {
+            self.end_file()?;
+        }
         if let Some(filter) = self.sorted_files.filter.get_mut() {
             filter.insert(key);
         }
@@ -235,8 +236,12 @@ impl NewFile<'_> {
         Ok(self.writer.as_mut().expect("it exists by now"))
     }
 
-    pub(super) fn finish(self) -> Result<()> {
-        let Some(writer) = self.writer else { return Ok(()) };
+    pub(super) fn finish(mut self) -> Result<()> {
+        self.end_file()
+    }
+
+    fn end_file(&mut self) -> Result<()> {
+        let Some(writer) = self.writer.take() else { return Ok(()) };
         if let Some(newest) = self.sorted_files.files.last_mut().filter(|_| self.is_continuation) {
             *newest = Arc::new(writer.finish(newest.level)?);
             return Ok(());

@@ -6,11 +6,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::store::Store;
-use crate::{Error, Result};
+use base::thresholds::crossed;
 
-/// Pieces are collected for writes of this size.
-const WRITE_BYTES: usize = 64 << 10;
+use crate::store::Store;
+use crate::thresholds::FILE_WRITE_BYTES;
+use crate::{Error, Result};
 
 /// A clone reads the pieces so far. Only the newest clone may append.
 #[derive(Clone)]
@@ -46,13 +46,15 @@ impl TemporaryFile {
         let len =
             u32::try_from(bytes.len()).expect("a piece has one value, or a few keys, and those are limited");
         let location = Location { offset: self.len(), len, checksum: crc32fast::hash(bytes) };
-        if self.unwritten.len() + bytes.len() > WRITE_BYTES {
+        let write_bytes = FILE_WRITE_BYTES.get();
+        if self.unwritten.len() + bytes.len() > write_bytes {
+            crossed!(FILE_WRITE_BYTES, self.unwritten.clear());
             self.flush()?;
         }
-        if bytes.len() > WRITE_BYTES {
+        if bytes.len() > write_bytes {
             self.write(bytes)?;
         } else {
-            self.unwritten.reserve_exact(WRITE_BYTES - self.unwritten.len());
+            self.unwritten.reserve_exact(write_bytes - self.unwritten.len());
             self.unwritten.extend_from_slice(bytes);
         }
         Ok(location)

@@ -7,10 +7,11 @@ use std::hint::black_box;
 use std::mem;
 use std::ops::Bound;
 
-use super::{CACHE_LINE_BYTES, Cells, Offset};
+use base::thresholds::crossed;
 
-/// A leaf is split when it reaches this length.
-const MAX_SLOTS: usize = 256;
+use super::{CACHE_LINE_BYTES, Cells, Offset};
+use crate::thresholds::MAX_LEAF_SLOTS;
+
 const SLOTS_PER_CACHE_LINE: usize = CACHE_LINE_BYTES / size_of::<Slot>();
 /// An iteration loads this many cells together, so that their cache misses overlap.
 const LOADED_CELLS: usize = 16;
@@ -108,11 +109,14 @@ impl Index {
         self.leaves[leaf].insert(cells, slot, cell);
         self.len += 1;
 
-        if self.leaves[leaf].slots.len() == MAX_SLOTS {
+        let max_slots = MAX_LEAF_SLOTS.get();
+        if self.leaves[leaf].slots.len() == max_slots {
             // Ascending keys leave full leaves.
-            let is_last_key = leaf + 1 == self.leaves.len() && slot + 1 == MAX_SLOTS;
-            let right = self.leaves[leaf].split_off(cells, if is_last_key { slot } else { MAX_SLOTS / 2 });
-            self.root.insert(cells, leaf, right.slots[0].cell);
+            let is_last_key = leaf + 1 == self.leaves.len() && slot + 1 == max_slots;
+            let right = self.leaves[leaf].split_off(cells, if is_last_key { slot } else { max_slots / 2 });
+            let separator = right.slots[0].cell;
+            crossed!(MAX_LEAF_SLOTS, let separator = self.leaves[leaf].slots[0].cell);
+            self.root.insert(cells, leaf, separator);
             self.leaves.insert(leaf + 1, right);
         }
         None
@@ -172,7 +176,7 @@ impl Node {
             return Err(self.slots.len());
         }
         // The binary search would wait for one cache miss after another.
-        if self.slots.len() < MAX_SLOTS {
+        if self.slots.len() < MAX_LEAF_SLOTS.real() {
             black_box(self.slots.chunks(SLOTS_PER_CACHE_LINE).fold(0, |bits, line| bits | line[0].hint));
         }
         self.slots.binary_search_by(compare)
