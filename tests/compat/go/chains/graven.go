@@ -42,7 +42,7 @@ func acceptsClient(m *member.Member, s sample, variant int) bool {
 	config.ServerName = []string{"", "localhost", "localhost:2379"}[variant%3]
 	if variant%5 == 0 {
 		// The member lacks the first group, so with TLS 1.3 it asks for a second ClientHello.
-		config.CurvePreferences = []tls.CurveID{tls.X25519MLKEM768, tls.CurveP256}
+		config.CurvePreferences = []tls.CurveID{tls.SecP384r1MLKEM1024, tls.CurveP256}
 	}
 	connection := tls.Client(withDeadline(must(net.Dial("tcp", m.Address))), config)
 	defer connection.Close()
