@@ -93,9 +93,8 @@
 //!
 //! | subject | see |
 //! |---|---|
-//! | pages, views, the file format and crash safety | [`design::btree`] |
-//! | revisions, heads, records and compaction | [`design::mvcc`] |
-//! | when checkpoints, compaction and defragmentation run | [`design::maintenance`], [`Schedules`] |
+//! | the two layers, the tree, the file format and crash safety | [`design`] |
+//! | when checkpoints, compaction and defragmentation run | [`Schedules`] |
 //! | gets, ranges, counts and the history | [`View`], [`Contents`] |
 //! | failures, and which of them the store survives | [`Error`] |
 //! | checking a file that is not in use | [`check`], [`inspect`], [`audit`] |
@@ -156,17 +155,5 @@ pub use mvcc::{
 pub use page_counts::{PageCounts, count_pages};
 pub use reader_locks::ReaderLocks;
 
-/// How the engine works. These modules contain only documentation.
-///
-/// Each is the introduction of the private module with the same name. The files that it names are in that module's
-/// folder below `engine/src`.
-pub mod design {
-    #[doc = include_str!("btree/README.md")]
-    pub mod btree {}
-
-    #[doc = include_str!("mvcc/README.md")]
-    pub mod mvcc {}
-
-    #[doc = include_str!("maintenance/README.md")]
-    pub mod maintenance {}
-}
+#[doc = include_str!("../DESIGN.md")]
+pub mod design {}

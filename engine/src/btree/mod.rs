@@ -1,4 +1,4 @@
-#![doc = include_str!("README.md")]
+//! A copy-on-write B+tree in one file, with one writer and readers that never block. `engine/DESIGN.md` introduces it.
 
 mod address_space;
 mod balance;

@@ -1,4 +1,4 @@
-#![doc = include_str!("README.md")]
+//! etcd's multi-version key-value store (MVCC), on top of the tree. `engine/DESIGN.md` introduces its two layers.
 
 mod append;
 mod background_write;

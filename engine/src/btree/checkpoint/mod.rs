@@ -1,7 +1,7 @@
 //! Checkpoints: writing a published state to the file while the writer continues.
 //!
 //! The *writer* is the thread that changes the tree. A *dirty* page is a changed one, which is only in memory, in the
-//! *arena*. The checkpoints are numbered by *generation*. `btree/README.md` has an example.
+//! *arena*. The checkpoints are numbered by *generation*. `engine/DESIGN.md` has an example.
 //!
 //! | stage | thread | code |
 //! |---|---|---|

@@ -21,21 +21,18 @@ use crate::thresholds::LEASES_PER_RECORD;
 const PREFIX: &[u8] = b"ttl/";
 
 /// One record. The deadlines are on the reading's clock.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, prost::Message)]
 struct SavedDeadlines {
+    #[prost(message, optional, tag = "1")]
     reading: Option<ClockReading>,
+    #[prost(int64, repeated, tag = "2")]
     ids: Vec<i64>,
+    #[prost(uint64, repeated, tag = "3")]
     deadlines_micros: Vec<u64>,
     /// It is empty up to 0.6.0.
+    #[prost(uint64, repeated, tag = "4")]
     rounding_millis: Vec<u64>,
 }
-
-api::message!(SavedDeadlines {
-    1 => reading: optional message,
-    2 => ids: packed int64,
-    3 => deadlines_micros: packed uint64,
-    4 => rounding_millis: packed uint64,
-});
 
 /// The records with the deadlines of all leases, on the clock of `reading`.
 pub fn save_deadlines(
