@@ -10,7 +10,7 @@ pub(crate) const USER_META_BYTES: usize = 256;
 pub(crate) const MAX_KEY_BYTES: usize = 1800;
 /// Longest value: larger than any request the server admits.
 pub(crate) const MAX_VALUE_BYTES: usize = 64 << 20;
-/// Key and value of an entry stay in the leaf up to this many bytes together; longer values get a run of pages.
+/// Key and value of an entry stay in the leaf up to this many bytes together; longer values get a span of pages.
 pub(crate) const MAX_INLINE_BYTES: usize = 1900;
 /// Branch levels above a leaf. A deeper tree would need more than [`MAX_PAGES`] pages even with two children per
 /// branch.
@@ -37,7 +37,7 @@ const _: () = assert!(WRITE_BYTES.is_multiple_of(PAGE_BYTES) && TRUNCATE_BYTES.i
 const _: () = assert!(USER_META_BYTES < PAGE_BYTES / 4);
 // Two of the largest entries and the header fit in a page, so a full page plus one entry always fits in two.
 const _: () = assert!(2 * (MAX_INLINE_BYTES + 10) + 24 < PAGE_BYTES);
-// A leaf cell whose value is in a run, and a branch cell, are no larger than an inline one.
+// A leaf cell whose value is in a span, and a branch cell, are no larger than an inline one.
 const _: () = assert!(MAX_KEY_BYTES + 24 < MAX_INLINE_BYTES);
 const _: () = assert!(MERGE_BELOW_BYTES + MERGE_SLACK_BYTES < PAGE_BYTES / 2);
 // Offsets in an extent have 16 bits.

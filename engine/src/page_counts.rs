@@ -36,8 +36,8 @@ pub fn count_pages(action: impl FnOnce()) -> PageCounts {
     }
 }
 
-/// Call this before [`on_verification`] of the same run.
-pub(crate) fn on_run(first: u32, bytes: &[u8]) {
+/// Call this before [`on_verification`] of the same span.
+pub(crate) fn on_span(first: u32, bytes: &[u8]) {
     record(first, PageCounts { values: (bytes.len() / PAGE_BYTES) as u64, ..PageCounts::default() });
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn on_base_index(first: u32) {
 
 pub(crate) fn on_verification(first: u32, bytes: &[u8]) {
     if bytes.len() > PAGE_BYTES {
-        on_run(first, bytes)
+        on_span(first, bytes)
     } else {
         record(first, PageCounts { index: 1, ..PageCounts::default() })
     }
@@ -67,7 +67,7 @@ fn record(first: u32, pages: PageCounts) {
     let _ = READ.try_with(|read| {
         if let Some(read) = read.borrow_mut().as_mut() {
             let known = read.entry(first).or_insert(pages);
-            // A run may be read whole after its first page.
+            // A span may be read whole after its first page.
             if pages.values > known.index + known.values + known.base {
                 *known = pages;
             }

@@ -9,7 +9,7 @@ use crate::mmap::{Arena, FilePage, PageNumber, PageRange};
 use crate::schema::{self, Bucket};
 
 use super::checkpoint::meta::{self, FileState, META_PAGES, Meta};
-use super::page::run::RUN_HEADER_BYTES;
+use super::page::span::SPAN_HEADER_BYTES;
 use super::page::{Page, PageRef, Root};
 use super::pager::Pager;
 use super::search::read::BucketView;
@@ -39,7 +39,7 @@ pub struct Report {
     pub other_meta: Option<String>,
 }
 
-/// Statistics of holes: runs of consecutive free pages.
+/// Statistics of holes: spans of consecutive free pages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holes {
     /// Number of holes.
@@ -63,7 +63,7 @@ pub struct BucketReport {
     /// Bytes in use in these pages, including page headers.
     pub bytes: u64,
     /// Number of large values, which have pages of their own.
-    pub runs: u64,
+    pub spans: u64,
 }
 
 /// One corruption found by the check.
@@ -266,12 +266,12 @@ impl<'a> Walk<'a> {
             };
 
             let mut page_of_value = number;
-            if let Some(run) = page.file_run(index) {
-                page_of_value = run.first;
-                report.pages += u64::from(run.range().pages);
-                report.runs += 1;
-                report.bytes += u64::from(run.len) + RUN_HEADER_BYTES as u64;
-                if !self.mark(run.range()) {
+            if let Some(span) = page.file_span(index) {
+                page_of_value = span.first;
+                report.pages += u64::from(span.range().pages);
+                report.spans += 1;
+                report.bytes += u64::from(span.len) + SPAN_HEADER_BYTES as u64;
+                if !self.mark(span.range()) {
                     self.add_finding(number, "refers to a value whose pages are used twice");
                 }
             }
@@ -300,7 +300,7 @@ impl<'a> Walk<'a> {
         for page in stored_in {
             self.mark(PageRange::single(page));
         }
-        for hole in freelist.runs() {
+        for hole in freelist.spans() {
             self.mark(hole);
             holes.count += 1;
             holes.longest = holes.longest.max(hole.pages.into());

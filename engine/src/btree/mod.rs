@@ -38,7 +38,7 @@ pub(crate) use checkpoint::meta::{
 };
 pub use checkpoint::page_writer::WriteSettings;
 pub(crate) use checkpoint::{Checkpoint, CheckpointDone};
-pub(crate) use page::{Page, RunRef, Value};
+pub(crate) use page::{Page, SpanRef, Value};
 pub(crate) use pager::Pager;
 pub(crate) use pager::read::{PageChecksum, VALUE_OFFSET, page_checksums};
 #[cfg(feature = "testing")]
@@ -51,7 +51,7 @@ pub(crate) use search::copying_cursor::CopyingCursor;
 pub(crate) use search::cursor::{Cursor, Direction, Skip};
 pub(crate) use search::descent::Descent;
 pub(crate) use search::read::{BucketView, Floor, ReadTxn};
-pub(crate) use search::run_table::ValidRuns;
+pub(crate) use search::span_table::ValidSpans;
 pub use space::defragment::Defragment;
 pub use space::disk_state::Room;
 pub(crate) use space::disk_state::{DiskState, EXTENT_PAGES};

@@ -2,7 +2,7 @@
 //!
 //! Other readers verify only the pages that they visit, and see the page cache, in which a page may stay for months.
 //! The scrub reads through [`crate::File::read_device_at`]: with O_DIRECT if available, otherwise through the page
-//! cache, and through the map as a last resort. It verifies the meta pages and every file page and run that a view can
+//! cache, and through the map as a last resort. It verifies the meta pages and every file page and span that a view can
 //! reach.
 //!
 //! A round proceeds in key order, like a swap, and may continue in a newer view. A page that is rewritten before the
@@ -13,7 +13,7 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::{FilePage, PageBuffer, PageBytes, PageRange};
 
 use super::checkpoint::meta::{META_PAGES, Meta};
-use super::page::{Checksum, ExpectedPage, FileRun, Page, PageRef, RunRef, Shape, run};
+use super::page::{Checksum, ExpectedPage, FileSpan, Page, PageRef, Shape, SpanRef, span};
 use super::pager::{Pager, new_buffer};
 use super::search::cursor::WalkPosition;
 use super::search::read::ReadTxn;
@@ -45,7 +45,7 @@ struct Scrub<'t> {
 }
 
 impl ReadTxn {
-    /// Verifies about `max_bytes` bytes of the file, and at least one page or run.
+    /// Verifies about `max_bytes` bytes of the file, and at least one page or span.
     pub(crate) fn scrub_slice(
         &self,
         cursor: &mut ScrubCursor,
@@ -128,7 +128,7 @@ impl Scrub<'_> {
             }
         };
         if page.is_leaf() {
-            return self.runs_of(page, from);
+            return self.spans_of(page, from);
         }
 
         let shape = Shape::new(expected.shape.bucket, expected.shape.level - 1);
@@ -147,10 +147,10 @@ impl Scrub<'_> {
     }
 
     /// Like [`Scrub::subtree`], for the large values of a leaf.
-    fn runs_of(&mut self, leaf: Page<'_>, from: Option<&[u8]>) -> Result<Option<Vec<u8>>, Error> {
+    fn spans_of(&mut self, leaf: Page<'_>, from: Option<&[u8]>) -> Result<Option<Vec<u8>>, Error> {
         for index in leaf.resume_index(from)..leaf.len() {
-            let Some(run) = leaf.file_run(index) else { continue };
-            self.verify_run(run)?;
+            let Some(span) = leaf.file_span(index) else { continue };
+            self.verify_span(span)?;
             if self.is_used_up() {
                 return Ok(leaf.key_after(index));
             }
@@ -158,19 +158,19 @@ impl Scrub<'_> {
         Ok(None)
     }
 
-    fn verify_run(&mut self, run: FileRun) -> Result<(), Error> {
-        self.pager.check_len(RunRef::File(run))?;
-        let bytes = self.read(run.range())?;
-        let computed = Checksum::of(bytes, run.first);
+    fn verify_span(&mut self, span: FileSpan) -> Result<(), Error> {
+        self.pager.check_len(SpanRef::File(span))?;
+        let bytes = self.read(span.range())?;
+        let computed = Checksum::of(bytes, span.first);
         let stored = Checksum::stored_in(bytes);
-        let len = run::value_len(bytes);
-        if stored == run.checksum && computed == stored && len == run.len {
+        let len = span::value_len(bytes);
+        if stored == span.checksum && computed == stored && len == span.len {
             return Ok(());
         }
-        let pages = run.range().pages;
-        let expected = format!("{} over {} bytes", run.checksum, run.len);
+        let pages = span.range().pages;
+        let expected = format!("{} over {} bytes", span.checksum, span.len);
         let found = format!("{stored}, {computed} over {len}");
         let reason = format!("value in {pages} pages from here on: expected {expected}, found {found}");
-        Err(self.pager.corrupt(run.first, reason))
+        Err(self.pager.corrupt(span.first, reason))
     }
 }

@@ -1,4 +1,4 @@
-//! The open value: an arena run that grows in place while views see its earlier contents.
+//! The open value: an arena span that grows in place while views see its earlier contents.
 //!
 //! An ordinary value is copied into the tree once and never changes. But history grows by one record at a time, so one
 //! value of the tree may be open. The writer appends to its *front* and prepends to its *back*. A published state
@@ -11,15 +11,15 @@
 //!  | header, head | front ->   ...          <- back    |     an older state sees less of both
 //!  | header, head | front | back | 0 |                       closed; the remaining pages are freed
 //! ```
-#![expect(unsafe_code, reason = "readers share the run; each block has its safety argument")]
+#![expect(unsafe_code, reason = "readers share the span; each block has its safety argument")]
 
 use crate::error::Error;
-use crate::mmap::{ArenaSlot, OpenRun, SlotRange};
+use crate::mmap::{ArenaSlot, OpenSpan, SlotRange};
 use crate::schema::Bucket;
 
 use super::checkpoint::early_values::Origin;
-use super::page::ArenaRun;
-use super::page::run::{self, RUN_HEADER_BYTES};
+use super::page::ArenaSpan;
+use super::page::span::{self, SPAN_HEADER_BYTES};
 use super::pager::Pager;
 use super::search::descent::Descent;
 use super::{ReadTxn, Tree, Weight};
@@ -34,39 +34,39 @@ pub(crate) struct OpenValue {
     weight: Weight,
     /// Bytes of the value before its front.
     head_bytes: usize,
-    run: OpenRun,
+    span: OpenSpan,
 }
 
 impl OpenValue {
     pub(super) fn slots(&self) -> SlotRange {
-        self.run.slots()
+        self.span.slots()
     }
 
     /// The pages that closing the value now would free.
     pub(super) fn unused_pages(&self) -> u64 {
-        (self.run.gap().len() / crate::limits::PAGE_BYTES) as u64
+        (self.span.gap().len() / crate::limits::PAGE_BYTES) as u64
     }
 
     pub(crate) fn view(&self) -> OpenView {
-        let slots = self.run.slots();
-        let gap = self.run.gap();
+        let slots = self.span.slots();
+        let gap = self.span.gap();
         OpenView {
             key: self.key,
             weight: self.weight,
             first: slots.first,
-            front_start: offset_in_run(RUN_HEADER_BYTES + self.head_bytes),
-            front_end: offset_in_run(gap.start),
-            back_start: offset_in_run(gap.end),
-            back_end: offset_in_run(slots.bytes()),
+            front_start: offset_in_span(SPAN_HEADER_BYTES + self.head_bytes),
+            front_end: offset_in_span(gap.start),
+            back_start: offset_in_span(gap.end),
+            back_end: offset_in_span(slots.bytes()),
         }
     }
 }
 
-fn offset_in_run(offset: usize) -> u32 {
-    u32::try_from(offset).expect("a run is shorter than 4 GiB")
+fn offset_in_span(offset: usize) -> u32 {
+    u32::try_from(offset).expect("a span is shorter than 4 GiB")
 }
 
-/// The part of the open value that one view sees. The offsets count from the start of the run.
+/// The part of the open value that one view sees. The offsets count from the start of the span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OpenView {
     key: [u8; OPEN_KEY_BYTES],
@@ -83,7 +83,7 @@ impl OpenView {
     ///
     /// It must be part of a state of `pager`, which lives as long as the result.
     unsafe fn bytes(self, pager: &Pager) -> OpenBytes<'_> {
-        // SAFETY: the state holds the run, and both ranges were already written in `OpenValue::view`.
+        // SAFETY: the state holds the span, and both ranges were already written in `OpenValue::view`.
         let part =
             |start: u32, end: u32| unsafe { pager.arena().part(self.first, start as usize..end as usize) };
         OpenBytes {
@@ -132,10 +132,10 @@ impl Tree {
     ) -> Result<(), Error> {
         assert!(self.open.is_none(), "one value is open at a time");
         self.check_usable()?;
-        let slots = SlotRange::new(self.pages.alloc_run(pages)?, pages);
+        let slots = SlotRange::new(self.pages.alloc_span(pages)?, pages);
         // SAFETY: the slots were just allocated.
-        let run = unsafe { self.pages.arena().open(slots, RUN_HEADER_BYTES + head_bytes) };
-        self.open = Some(OpenValue { key, weight, head_bytes, run });
+        let span = unsafe { self.pages.arena().open(slots, SPAN_HEADER_BYTES + head_bytes) };
+        self.open = Some(OpenValue { key, weight, head_bytes, span });
         Ok(())
     }
 
@@ -148,33 +148,33 @@ impl Tree {
     ) -> Result<(), Error> {
         self.check_usable()?;
         let open = self.open.as_mut().expect("a value is open");
-        self.pages.arena().append(&mut open.run, front);
-        self.pages.arena().prepend(&mut open.run, back);
+        self.pages.arena().append(&mut open.span, front);
+        self.pages.arena().prepend(&mut open.span, back);
         Ok(())
     }
 
     /// Closes the open value and puts it under its key: `head`, then the front, then the back.
     pub(crate) fn close_open(&mut self, bucket: Bucket, head: &[u8]) -> Result<(), Error> {
         self.check_usable()?;
-        let Some(OpenValue { key, weight, head_bytes, mut run }) = self.open.take() else {
+        let Some(OpenValue { key, weight, head_bytes, mut span }) = self.open.take() else {
             return Ok(());
         };
         assert_eq!(head.len(), head_bytes, "the head has the reserved length");
-        let slots = run.slots();
+        let slots = span.slots();
 
-        // The back is copied, not moved, because views still read it at the end of the run.
+        // The back is copied, not moved, because views still read it at the end of the span.
         // SAFETY: the back is written, and only `append` uses the slice, which writes to the gap.
-        let back = unsafe { self.pager.arena().part(slots.first, run.gap().end..slots.bytes()) };
-        self.pages.arena().append(&mut run, [back]);
-        let len = offset_in_run(run.gap().start - RUN_HEADER_BYTES);
-        let before_front = [&run::new_header(len)[..], head].concat();
-        let used_pages = self.pages.arena().close(run, &before_front);
+        let back = unsafe { self.pager.arena().part(slots.first, span.gap().end..slots.bytes()) };
+        self.pages.arena().append(&mut span, [back]);
+        let len = offset_in_span(span.gap().start - SPAN_HEADER_BYTES);
+        let before_front = [&span::new_header(len)[..], head].concat();
+        let used_pages = self.pages.arena().close(span, &before_front);
 
         // For the same reason the remaining slots are retired, not freed.
         if used_pages < slots.pages {
             self.pages.retire_slots(SlotRange::new(slots.first + used_pages, slots.pages - used_pages));
         }
-        let run = ArenaRun { first: slots.first, len };
-        self.put_run(&Descent::unknown(bucket, &key), run, weight, Origin::Appended)
+        let span = ArenaSpan { first: slots.first, len };
+        self.put_span(&Descent::unknown(bucket, &key), span, weight, Origin::Appended)
     }
 }

@@ -26,7 +26,7 @@ pub(crate) enum Trust {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Verification(NonZeroU64);
 
-/// The verification state of all pages. A run has the state of its first page. Memory is allocated on first use.
+/// The verification state of all pages. A span has the state of its first page. Memory is allocated on first use.
 #[derive(Debug)]
 pub(super) struct Verified {
     chunks: Box<[OnceLock<Box<Chunk>>]>,

@@ -8,7 +8,7 @@ use super::checkpoint::meta::Meta;
 use super::page::{Root, Roots};
 use super::pager::Pager;
 use super::search::read::{ReadTxn, View};
-use super::search::run_table::RunTables;
+use super::search::span_table::SpanTables;
 use super::tail::OpenValue;
 use super::view_expiry::ViewExpiry;
 use super::{Tree, UserMeta};
@@ -35,7 +35,7 @@ impl WorkingState {
             roots: self.roots,
             meta: self.meta,
             open: None,
-            run_tables: RunTables::default(),
+            span_tables: SpanTables::default(),
             expiry: ViewExpiry::default(),
         })
     }
@@ -102,7 +102,7 @@ impl Tree {
             roots: self.working.roots,
             meta: self.working.meta,
             open,
-            run_tables: self.pages.views.newest().run_tables.successor(),
+            span_tables: self.pages.views.newest().span_tables.successor(),
             expiry: ViewExpiry::default(),
         }
     }

@@ -9,8 +9,8 @@ use base::mutants::fault;
 use super::balance::{Place, needs_rebalancing};
 use super::checkpoint::early_values::Origin;
 use super::page::build::Entry;
-use super::page::run::{self, RUN_HEADER_BYTES};
-use super::page::{ArenaRun, FileRun, RunRef, ValueWord, edit};
+use super::page::span::{self, SPAN_HEADER_BYTES};
+use super::page::{ArenaSpan, FileSpan, SpanRef, ValueWord, edit};
 use super::search::descent::{Descent, LeafPlace};
 use super::{Tree, Weight};
 use crate::error::Error;
@@ -41,25 +41,25 @@ impl Tree {
         check_limit("key length", descent.key.len(), MAX_KEY_BYTES)?;
         check_limit("value length", value.len(), MAX_VALUE_BYTES)?;
         if descent.key.len() + value.len() > MAX_INLINE_BYTES {
-            let run = self.write_run(value)?;
-            return self.put_run(descent, run, weight, Origin::Other);
+            let span = self.write_span(value)?;
+            return self.put_span(descent, span, weight, Origin::Other);
         }
         self.put_cell(descent, ValueWord::inline(value.len(), weight), value)
     }
 
-    /// Sets the key of `descent` to a run that no entry refers to yet.
-    pub(super) fn put_run(
+    /// Sets the key of `descent` to a span that no entry refers to yet.
+    pub(super) fn put_span(
         &mut self,
         descent: &Descent<'_>,
-        run: ArenaRun,
+        span: ArenaSpan,
         weight: Weight,
         origin: Origin,
     ) -> Result<(), Error> {
-        self.early.queue(descent.bucket, descent.key.to_vec(), run, origin);
-        self.put_cell(descent, ValueWord::in_run(weight), &RunRef::Arena(run).encode())
+        self.early.queue(descent.bucket, descent.key.to_vec(), span, origin);
+        self.put_cell(descent, ValueWord::in_span(weight), &SpanRef::Arena(span).encode())
     }
 
-    /// Writes the leaf cell of a key. `value` is an inline value or the reference to a run, as `word` says.
+    /// Writes the leaf cell of a key. `value` is an inline value or the reference to a span, as `word` says.
     pub(super) fn put_cell(
         &mut self,
         descent: &Descent<'_>,
@@ -89,8 +89,8 @@ impl Tree {
         }
 
         let leaf = self.make_leaf_private(bucket, leaf)?;
-        if let Some(run) = found.ok().and_then(|index| self.arena_page(leaf).run(index)) {
-            self.retire_run(run)?;
+        if let Some(span) = found.ok().and_then(|index| self.arena_page(leaf).span(index)) {
+            self.retire_span(span)?;
         }
         // The counts come before a split, which consumes the path.
         self.add_to_counts(bucket, count_change);
@@ -106,15 +106,15 @@ impl Tree {
         self.propagate_split(bucket, split)
     }
 
-    /// Whether the leaf is published, and a put that involves no run may write to its gap. That is limited to the
+    /// Whether the leaf is published, and a put that involves no span may write to its gap. That is limited to the
     /// bucket `keys`, because only its readers are tested with patches and second headers.
     #[inline(always)]
     fn may_stay_published(&self, bucket: Bucket, place: LeafPlace, word: ValueWord) -> bool {
         let LeafPlace { leaf, found } = place;
         bucket == schema::KEYS
             && !self.pages.is_private(leaf)
-            && !word.is_in_run()
-            && !found.is_ok_and(|index| self.arena_page(leaf).run(index).is_some())
+            && !word.is_in_span()
+            && !found.is_ok_and(|index| self.arena_page(leaf).span(index).is_some())
     }
 
     /// Patches or extends the leaf of the path. Returns false without a change if the leaf must be copied.
@@ -133,15 +133,15 @@ impl Tree {
 
     /// Removes `key`. Returns whether it existed.
     pub(crate) fn delete(&mut self, bucket: Bucket, key: &[u8]) -> Result<bool, Error> {
-        self.delete_with(bucket, key, Tree::retire_run)
+        self.delete_with(bucket, key, Tree::retire_span)
     }
 
-    /// Like [`Tree::delete`]. If the value is large, `retire` must retire its run.
+    /// Like [`Tree::delete`]. If the value is large, `retire` must retire its span.
     pub(super) fn delete_with(
         &mut self,
         bucket: Bucket,
         key: &[u8],
-        retire: impl FnOnce(&mut Tree, RunRef) -> Result<(), Error>,
+        retire: impl FnOnce(&mut Tree, SpanRef) -> Result<(), Error>,
     ) -> Result<bool, Error> {
         self.check_usable()?;
         // The lookup copies nothing, so that no page is copied for a key that does not exist.
@@ -157,8 +157,8 @@ impl Tree {
         let bytes_before = page.used_bytes();
         let count_change = -page.weight(index).count();
         fault!(EngineFault::CountDrifts, let count_change = 0);
-        if let Some(run) = page.run(index) {
-            retire(self, run)?;
+        if let Some(span) = page.span(index) {
+            retire(self, span)?;
         }
         edit::remove(self.pages.leaf_mut(leaf), index);
 
@@ -184,8 +184,8 @@ impl Tree {
         let mut count_change = 0;
         for &index in indexes.iter().rev() {
             count_change -= self.arena_page(leaf).weight(index).count();
-            if let Some(run) = self.arena_page(leaf).run(index) {
-                self.retire_run(run)?;
+            if let Some(span) = self.arena_page(leaf).span(index) {
+                self.retire_span(span)?;
             }
             edit::remove(self.pages.leaf_mut(leaf), index);
         }
@@ -197,45 +197,45 @@ impl Tree {
     }
 
     /// Stores a large value in new slots.
-    fn write_run(&mut self, value: &[u8]) -> Result<ArenaRun, Error> {
+    fn write_span(&mut self, value: &[u8]) -> Result<ArenaSpan, Error> {
         let len = u32::try_from(value.len()).expect("values are below 64 MiB");
-        let first = self.pages.alloc_run(run::pages_for(value.len()))?;
-        let run = ArenaRun { first, len };
+        let first = self.pages.alloc_span(span::pages_for(value.len()))?;
+        let span = ArenaSpan { first, len };
 
-        let (header, body) = self.pages.run_mut(run.slots()).split_at_mut(RUN_HEADER_BYTES);
-        header.copy_from_slice(&run::new_header(len));
+        let (header, body) = self.pages.span_mut(span.slots()).split_at_mut(SPAN_HEADER_BYTES);
+        header.copy_from_slice(&span::new_header(len));
         body[..value.len()].copy_from_slice(value);
         // The slots may hold bytes of older pages, which must not reach the file.
         body[value.len()..].fill(0);
-        Ok(run)
+        Ok(span)
     }
 
-    /// Copies a run from the file to the arena.
-    pub(super) fn copy_run(&mut self, run: FileRun) -> Result<ArenaRun, Error> {
-        let source = RunRef::File(run);
+    /// Copies a span from the file to the arena.
+    pub(super) fn copy_span(&mut self, span: FileSpan) -> Result<ArenaSpan, Error> {
+        let source = SpanRef::File(span);
         self.pager.check_len(source)?;
-        let copy = ArenaRun { first: self.pages.alloc_run(source.pages())?, len: run.len };
-        let into = self.pages.run_mut(copy.slots());
-        if let Err(error) = self.pager.copy_run(source, into, self.pager.context()) {
+        let copy = ArenaSpan { first: self.pages.alloc_span(source.pages())?, len: span.len };
+        let into = self.pages.span_mut(copy.slots());
+        if let Err(error) = self.pager.copy_span(source, into, self.pager.context()) {
             self.pages.retire_slots(copy.slots());
             return Err(error);
         }
         Ok(copy)
     }
 
-    /// Retires a run that the working state no longer refers to.
-    pub(super) fn retire_run(&mut self, run: RunRef) -> Result<(), Error> {
-        match run {
-            RunRef::Arena(run) => {
-                let is_deferred = self.early.defer_retirement(run.first);
+    /// Retires a span that the working state no longer refers to.
+    pub(super) fn retire_span(&mut self, span: SpanRef) -> Result<(), Error> {
+        match span {
+            SpanRef::Arena(span) => {
+                let is_deferred = self.early.defer_retirement(span.first);
                 if !is_deferred {
-                    self.pages.retire_slots(run.slots());
+                    self.pages.retire_slots(span.slots());
                 }
             }
-            RunRef::File(run) => {
-                let generation = self.pager.run_generation(run)?;
-                self.pages.retire_file_pages(run.range(), generation);
-                self.pages.views.newest().run_tables.retire(run);
+            SpanRef::File(span) => {
+                let generation = self.pager.span_generation(span)?;
+                self.pages.retire_file_pages(span.range(), generation);
+                self.pages.views.newest().span_tables.retire(span);
             }
         }
         Ok(())

@@ -134,12 +134,12 @@ impl Arena {
         self.find(slot, PAGE_BYTES).is_some()
     }
 
-    /// Part of the run that starts at `slot`.
+    /// Part of the span that starts at `slot`.
     ///
     /// # Safety
     ///
     /// While the result lives, the slots must be [held](super). The bytes must not be in a leaf, or in the unwritten
-    /// part of an open run.
+    /// part of an open span.
     #[inline]
     pub(crate) unsafe fn part(&self, slot: ArenaSlot, bytes: Range<usize>) -> &[u8] {
         assert!(bytes.start <= bytes.end, "the range is not reversed");
@@ -156,7 +156,7 @@ impl Arena {
         SharedPage { start, lifetime: PhantomData }
     }
 
-    /// Prefetches lines of any slot or run into the CPU cache, also of one that another thread is writing.
+    /// Prefetches lines of any slot or span into the CPU cache, also of one that another thread is writing.
     #[inline]
     pub(crate) fn prefetch(&self, slot: ArenaSlot, offsets: impl Iterator<Item = usize>) {
         let Some(start) = self.find(slot, PAGE_BYTES) else { return };

@@ -44,7 +44,7 @@ impl ArenaWriter {
     }
 
     /// Maps a segment of at least `slots` slots, which must fit into the arena. If the OS allows it, the arena grows by
-    /// half, and by room for two such runs.
+    /// half, and by room for two such spans.
     pub(crate) fn map_segment(&mut self, slots: u32) -> io::Result<()> {
         let map = |slots: u32| {
             let slots = slots.next_multiple_of(GROUP_SLOTS).min(self.arena.max_slots - self.mapped);
@@ -177,12 +177,12 @@ impl ArenaWriter {
     /// The writable page in `slot`. Panics unless the slot was allocated in the epoch being built.
     #[inline]
     pub(crate) fn page_mut(&mut self, slot: ArenaSlot) -> &mut PageBytes {
-        self.run_mut(SlotRange::single(slot)).first_chunk_mut().expect("the run is one page long")
+        self.span_mut(SlotRange::single(slot)).first_chunk_mut().expect("the span is one page long")
     }
 
     /// Like [`ArenaWriter::page_mut`], for consecutive slots.
     #[inline]
-    pub(crate) fn run_mut(&mut self, slots: SlotRange) -> &mut [u8] {
+    pub(crate) fn span_mut(&mut self, slots: SlotRange) -> &mut [u8] {
         let address = self.arena.address(slots.first, slots.bytes().max(1));
         assert!(self.is_unpublished(slots), "slot {} may be seen by a view", slots.first);
         // SAFETY: in bounds (asserted). The slots were allocated in the unpublished epoch (asserted), so no view has

@@ -10,8 +10,8 @@
 //!
 //! | write | why no reader sees it | ensured by |
 //! |---|---|---|
-//! | a private page or run | its epoch is unpublished | an assertion in [`ArenaWriter::run_mut`] |
-//! | the gap of an [`OpenRun`] | each byte is written once, before a state includes it | its handle, `btree::tail` |
+//! | a private page or span | its epoch is unpublished | an assertion in [`ArenaWriter::span_mut`] |
+//! | the gap of an [`OpenSpan`] | each byte is written once, before a state includes it | its handle, `btree::tail` |
 //! | the gap of a published leaf | a reader's slices never cover it | `btree::page` and `btree::published_leaf` |
 //! | freeing or reusing a slot | no view that contains it is left | `btree::space::epochs` |
 //!
@@ -37,7 +37,7 @@ mod bus_error;
 mod linux_io;
 mod map;
 mod numbers;
-mod open_run;
+mod open_span;
 mod page;
 mod process;
 mod range_locks;
@@ -53,7 +53,7 @@ pub(crate) use linux_io::{ReadRing, sync_file_range};
 pub(crate) use map::{CacheChecks, CacheSettings, mapped_bytes_of_process};
 pub use map::{Map, try_mincore};
 pub(crate) use numbers::{ArenaSlot, FilePage, PageNumber, PageRange, SlotRange};
-pub(crate) use open_run::OpenRun;
+pub(crate) use open_span::OpenSpan;
 pub(crate) use page::{
     LINE_BYTES, PageBuffer, PageBytes, SharedPage, WriterPage, prefetch, prefetch_line, prefetch_together,
 };

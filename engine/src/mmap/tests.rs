@@ -38,7 +38,7 @@ fn release_keeps_neighboring_slots() {
             ArenaWriter::new(Arena { system_page: system, ..Arena::unmapped(Accounting::Written, 1 << 20) });
         writer.map_segment(128).unwrap();
         writer.take(slots(0, 128));
-        writer.run_mut(slots(0, 128)).fill(7);
+        writer.span_mut(slots(0, 128)).fill(7);
         // SAFETY: there is no view.
         unsafe { writer.free(slots(5, 100)) };
         (5..105).step_by(10).for_each(|slot| writer.release(slots(slot, 10)).unwrap());
@@ -83,7 +83,7 @@ fn strict_accounting_commits_memory_on_demand() {
         assert_eq!(committed(&arena), slots as usize * PAGE_BYTES);
     }
     writer.take(slots(0, 5000));
-    writer.run_mut(slots(0, 5000)).fill(7);
+    writer.span_mut(slots(0, 5000)).fill(7);
     // SAFETY: there is no view.
     unsafe { writer.free(slots(100, 4900)) };
     writer.release(slots(100, 4900)).unwrap();
@@ -107,7 +107,7 @@ fn an_arena_grows_by_segments_and_its_pages_do_not_move() {
             assert!(end <= first + first / 2 + GROUP_SLOTS, "from {first} to {end}");
             assert!(
                 first == 0 || arena.find(ArenaSlot(first - 1), 2 * PAGE_BYTES).is_none(),
-                "a run spans segments"
+                "a span lies in two segments"
             );
             writer.grow(end).unwrap();
             for slot in [first, end - 1] {

@@ -13,8 +13,8 @@ use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, PAGE_BYTES};
 use crate::schema;
 
-/// The size in pages of the run of an open extent: the largest extent, a second copy of its directory, and one page for
-/// rounding. Only written pages use memory.
+/// The size in pages of the span of an open extent: the largest extent, a second copy of its directory, and one page
+/// for rounding. Only written pages use memory.
 const TAIL_PAGES: usize =
     EXTENT_MAX_BYTES / PAGE_BYTES + (EXTENT_MAX_RECORDS * DIR_ENTRY_BYTES).div_ceil(PAGE_BYTES) + 1;
 
@@ -117,7 +117,7 @@ impl Store {
     ) -> Result<Location, Error> {
         let bytes = record.len();
         // Deletions continue on a full disk, so their extents must fit into single free pages there.
-        let needs_single_page = record.is_tombstone() && self.tree.is_short_of_runs();
+        let needs_single_page = record.is_tombstone() && self.tree.is_short_of_spans();
         let length = if needs_single_page { Length::Shortest } else { Length::Normal };
         // A record that the base will keep gets an extent of its own.
         let is_kept = bytes >= KEPT_RECORD_BYTES;
@@ -179,7 +179,7 @@ impl Store {
             return Ok(tail);
         }
         // A large record needs more than `TAIL_PAGES`: itself, two copies of its directory entry, and rounding.
-        let needed_bytes = extent::run_bytes(1, bytes) + DIR_ENTRY_BYTES + PAGE_BYTES;
+        let needed_bytes = extent::span_bytes(1, bytes) + DIR_ENTRY_BYTES + PAGE_BYTES;
         let pages = needed_bytes.div_ceil(PAGE_BYTES).max(TAIL_PAGES);
         let pages = u32::try_from(pages).expect("records are below 4 GiB");
         self.tree.open_at(revision.to_key(), pages, EXTENT_HEADER_BYTES, AS_APPENDED)?;

@@ -91,7 +91,7 @@ impl Store {
     /// Whether the deletion of a stored key may need consecutive pages. Counting pages then proves no room.
     #[inline]
     pub fn reserves_for_long_keys(&self) -> bool {
-        self.tree.key_run_pages() > 0
+        self.tree.key_span_pages() > 0
     }
 
     /// The consecutive pages for the deletion of a key, in bytes. It is 0 if one page is enough.
@@ -201,7 +201,7 @@ impl Store {
 
     /// For the extents that a compaction adds.
     pub(super) fn extent_length(&self) -> Length {
-        if self.tree.is_short_of_runs() { Length::Short } else { Length::Normal }
+        if self.tree.is_short_of_spans() { Length::Short } else { Length::Normal }
     }
 }
 

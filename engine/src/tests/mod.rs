@@ -9,8 +9,8 @@ mod exclusive;
 mod range_costs;
 mod read_ahead;
 mod read_back;
-mod run_tables;
 mod schedules;
+mod span_tables;
 
 use std::io;
 

@@ -54,10 +54,10 @@ const RECENT_READS: usize = 1024;
 pub(super) const NOTED_PERIODS: u8 = 2;
 
 impl Page<'_> {
-    /// The pages of the child or the run of a cell, if they are in the file.
+    /// The pages of the child or the span of a cell, if they are in the file.
     pub(in crate::btree) fn file_range(self, index: usize) -> Option<PageRange> {
         if self.is_leaf() {
-            Some(self.file_run(index)?.range())
+            Some(self.file_span(index)?.range())
         } else {
             Some(PageRange::single(self.child_page(index).file_page()?))
         }
@@ -236,7 +236,7 @@ impl Pager {
     /// Whether a page is missing with enough probability to justify a system call.
     #[inline]
     fn is_worth_checking(&self, range: PageRange, mode: ReadMode) -> bool {
-        // Each page of a missing run would have its own page fault.
+        // Each page of a missing span would have its own page fault.
         if range.pages > 1 && self.exceeds_memory() {
             return true;
         }
@@ -276,7 +276,7 @@ impl Pager {
         if !self.exceeds_memory() || self.reads.is_recent(range.first) {
             return true;
         }
-        // A reader that must not wait would fail at every page. So it does wait, but not for each page of a run alone.
+        // A reader that must not wait would fail at every page. So it does wait, but not for each page of a span alone.
         if mode.on_miss == OnMiss::Fail && range.pages > 1 {
             self.map.prefetch_all(range.offset(), range.bytes());
         }
@@ -391,18 +391,18 @@ impl Pager {
     }
 }
 
-/// The read-ahead of a cursor over the children of branches, or over the runs of leaves. It grows with the scan.
+/// The read-ahead of a cursor over the children of branches, or over the spans of leaves. It grows with the scan.
 #[derive(Default)]
 pub(in crate::btree) struct ScanReadAhead {
     steps: usize,
-    /// Read-ahead stops before runs that a `DirectReader` will read.
+    /// Read-ahead stops before spans that a `DirectReader` will read.
     pub(in crate::btree) stops_at_direct_reads: bool,
     /// The entry at which read-ahead has stopped.
     stopped_at: Option<usize>,
 }
 
 impl ScanReadAhead {
-    /// Call this before the child or run at `index` is read.
+    /// Call this before the child or span at `index` is read.
     #[inline]
     pub(in crate::btree) fn step(
         &mut self,

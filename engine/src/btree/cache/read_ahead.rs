@@ -5,7 +5,7 @@
 //! pass it. A page that changes in the meantime is copied to the arena, so slices find it in memory too. Unneeded
 //! read-ahead is harmless.
 
-use crate::btree::page::{FileRun, Page};
+use crate::btree::page::{FileSpan, Page};
 use crate::btree::search::cursor::WalkPosition;
 use crate::btree::search::read::{BucketView, ReadTxn};
 use crate::error::Error;
@@ -53,7 +53,7 @@ impl ReadAheadWindow {
 #[derive(Clone, Debug)]
 pub(crate) struct DefragmentReadAhead {
     walk: u64,
-    /// The pages beyond this length of the file will be moved, except runs of `min_unfit_pages` pages or more.
+    /// The pages beyond this length of the file will be moved, except spans of `min_unfit_pages` pages or more.
     target: u64,
     min_unfit_pages: u32,
     position: WalkPosition,
@@ -94,7 +94,7 @@ impl DefragmentReadAhead {
         *budget = budget.saturating_sub(1);
         let first = page.resume_index(from);
         if page.is_leaf() {
-            return self.read_runs(view, page, first, budget);
+            return self.read_spans(view, page, first, budget);
         }
 
         // The reads of the leaves start together, so that they overlap.
@@ -117,8 +117,8 @@ impl DefragmentReadAhead {
         Ok(None)
     }
 
-    /// Like [`DefragmentReadAhead::read_subtree`], for the runs of a leaf from the index `first` on.
-    fn read_runs(
+    /// Like [`DefragmentReadAhead::read_subtree`], for the spans of a leaf from the index `first` on.
+    fn read_spans(
         &self,
         view: &BucketView<'_>,
         leaf: Page<'_>,
@@ -128,18 +128,18 @@ impl DefragmentReadAhead {
         // The reads start together, so that they overlap.
         let mut started = 0;
         for index in first..leaf.len() {
-            let Some(run) = self.run_to_move(leaf, index) else { continue };
-            view.pager.start_read_if_missing(run.range(), view.context.mode);
-            started += run.range().pages as usize;
+            let Some(span) = self.span_to_move(leaf, index) else { continue };
+            view.pager.start_read_if_missing(span.range(), view.context.mode);
+            started += span.range().pages as usize;
             if started >= *budget {
                 break;
             }
         }
 
         for index in first..leaf.len() {
-            let Some(run) = self.run_to_move(leaf, index) else { continue };
-            view.pager.read_ahead(run, view.context)?;
-            *budget = budget.saturating_sub(run.range().pages as usize);
+            let Some(span) = self.span_to_move(leaf, index) else { continue };
+            view.pager.read_ahead(span, view.context)?;
+            *budget = budget.saturating_sub(span.range().pages as usize);
             if *budget == 0 {
                 return Ok(leaf.key_after(index));
             }
@@ -147,10 +147,10 @@ impl DefragmentReadAhead {
         Ok(None)
     }
 
-    /// The run of an entry, if the defragmentation will move it.
-    fn run_to_move(&self, leaf: Page<'_>, index: usize) -> Option<FileRun> {
-        let run = leaf.file_run(index)?;
-        let range = run.range();
-        (range.end() > self.target && range.pages < self.min_unfit_pages).then_some(run)
+    /// The span of an entry, if the defragmentation will move it.
+    fn span_to_move(&self, leaf: Page<'_>, index: usize) -> Option<FileSpan> {
+        let span = leaf.file_span(index)?;
+        let range = span.range();
+        (range.end() > self.target && range.pages < self.min_unfit_pages).then_some(span)
     }
 }

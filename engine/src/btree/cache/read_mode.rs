@@ -30,7 +30,7 @@ pub(crate) enum OnMiss {
     /// The lookup waits in a page fault, with the kernel's read-ahead unless the file exceeds the memory.
     #[default]
     Fault,
-    /// The lookup waits for a read of only this page or run.
+    /// The lookup waits for a read of only this page or span.
     ReadExactly,
     /// The lookup stops.
     Fail,

@@ -7,11 +7,11 @@
 //!
 //! The page cache may have units of several pages. A range then counts, and is evicted, with the rest of its units.
 //!
-//! The runs that a defragmentation has moved are cached, so they are queued too.
+//! The spans that a defragmentation has moved are cached, so they are queued too.
 //!
 //! # Direct reads
 //!
-//! [`DirectReader`] reads consecutive runs of a file that exceeds the memory with direct I/O.
+//! [`DirectReader`] reads consecutive spans of a file that exceeds the memory with direct I/O.
 //!
 //! A hash, and the sender and receiver of a snapshot, read each value once. Through the map, each page would be
 //! allocated, mapped and evicted again.
@@ -50,7 +50,7 @@ struct Queue {
     /// Oldest first.
     ranges: VecDeque<(PageRange, Age)>,
     bytes: u64,
-    /// The periods until written runs no longer count as moved.
+    /// The periods until written spans no longer count as moved.
     moving_periods: u8,
 }
 
@@ -90,12 +90,12 @@ impl Pager {
         self.exceeds_memory().then(|| (self.process_memory() / MEMORY_DIVISOR).max(MIN_BYTES))
     }
 
-    /// Records that defragmentation is about to move runs.
+    /// Records that defragmentation is about to move spans.
     pub(crate) fn expect_moves(&self) {
         lock(&self.scan_pages.queue).moving_periods = NOTED_PERIODS;
     }
 
-    /// Queues a run that was just written, if defragmentation has moved it.
+    /// Queues a span that was just written, if defragmentation has moved it.
     pub(in crate::btree) fn evict_later_if_moved(&self, range: PageRange) {
         if range.pages > 1 && self.exceeds_memory() && lock(&self.scan_pages.queue).moving_periods > 0 {
             self.evict_later(range);
@@ -143,9 +143,9 @@ impl Pager {
         self.expire_units(range, units);
     }
 
-    /// Lets the verifications expire of the page or run `range`, and of all others that have a page in its `units`.
+    /// Lets the verifications expire of the page or span `range`, and of all others that have a page in its `units`.
     fn expire_units(&self, range: PageRange, units: PageRange) {
-        // A run has the state of its first page. An extent that begins before the units may reach into them.
+        // A span has the state of its first page. An extent that begins before the units may reach into them.
         let pages_before = if units.first < range.first { EXTENT_PAGES } else { 0 };
         let start = u64::from(units.first).saturating_sub(pages_before.into());
         let up_to_range = PageRange::between(start, u64::from(range.first) + 1);
@@ -169,7 +169,7 @@ const MIN_DIRECT_BYTES: usize = 256 << 10;
 const MAX_DIRECT_BYTES: usize = 2 << 20;
 const MAX_DIRECT_PAGES: u64 = (MAX_DIRECT_BYTES / PAGE_BYTES) as u64;
 
-/// The pages of the last read. Use one reader only for runs that were all written before its first read.
+/// The pages of the last read. Use one reader only for spans that were all written before its first read.
 #[derive(Default)]
 pub(in crate::btree) struct DirectReader {
     buffer: Option<PageBuffer>,
@@ -190,30 +190,30 @@ impl DirectReader {
         self.has_failed
     }
 
-    /// The pages of `run`, if they have this checksum. The `following` runs will be needed next, and are read with
+    /// The pages of `span`, if they have this checksum. The `following` spans will be needed next, and are read with
     /// them.
     pub(in crate::btree) fn read(
         &mut self,
         pager: &Pager,
-        run: PageRange,
+        span: PageRange,
         expected: Checksum,
         following: impl Iterator<Item = PageRange>,
     ) -> Option<&[u8]> {
-        if self.buffered(run).is_none() {
-            let range = direct_read_from(run, following)?;
+        if self.buffered(span).is_none() {
+            let range = direct_read_from(span, following)?;
             self.fill(pager, range);
         }
-        let bytes = self.buffered(run)?;
-        let is_intact = Checksum::stored_in(bytes) == expected && Checksum::of(bytes, run.first) == expected;
+        let bytes = self.buffered(span)?;
+        let is_intact = Checksum::stored_in(bytes) == expected && Checksum::of(bytes, span.first) == expected;
         is_intact.then_some(bytes)
     }
 
-    fn buffered(&self, run: PageRange) -> Option<&[u8]> {
-        if run.first < self.first {
+    fn buffered(&self, span: PageRange) -> Option<&[u8]> {
+        if span.first < self.first {
             return None;
         }
-        let start = (run.first - self.first) as usize * PAGE_BYTES;
-        self.buffer.as_ref()?.filled().get(start..start + run.bytes())
+        let start = (span.first - self.first) as usize * PAGE_BYTES;
+        self.buffer.as_ref()?.filled().get(start..start + span.bytes())
     }
 
     /// Reads the pages into the buffer, unless the page cache has them.
@@ -235,18 +235,18 @@ impl DirectReader {
     }
 }
 
-/// The read that begins with the run `first` and includes the `following` ones nearby, if it has a suitable length.
+/// The read that begins with the span `first` and includes the `following` ones nearby, if it has a suitable length.
 pub(super) fn direct_read_from(
     first: PageRange,
     following: impl Iterator<Item = PageRange>,
 ) -> Option<PageRange> {
     let mut read = first;
-    for run in following {
+    for span in following {
         let nearby = read.end()..=read.end() + u64::from(READ_GAP_PAGES);
-        if !nearby.contains(&run.first.into()) {
+        if !nearby.contains(&span.first.into()) {
             break;
         }
-        let pages = run.end() - u64::from(read.first);
+        let pages = span.end() - u64::from(read.first);
         if pages > MAX_DIRECT_PAGES {
             break;
         }

@@ -80,9 +80,9 @@ impl ReadTxn {
         let buckets = [schema::DICTIONARIES, schema::REVISIONS].into_iter();
         let references = buckets.flat_map(|bucket| leaves_of(self.bucket(bucket)).into_iter().rev());
         let leaves = references.filter_map(|leaf| read_if_cached(&self.view.pager, leaf));
-        let runs =
+        let spans =
             leaves.flat_map(|leaf| (0..leaf.len()).rev().filter_map(move |index| leaf.file_range(index)));
-        WarmUp::new(runs, max_bytes)
+        WarmUp::new(spans, max_bytes)
     }
 }
 

@@ -22,7 +22,7 @@ use base::mutants::fault;
 
 use super::page_writer::{PaceFn, Placement, WriteContext};
 use crate::btree::Tree;
-use crate::btree::page::{ArenaRun, FileRun, RunRef, edit};
+use crate::btree::page::{ArenaSpan, FileSpan, SpanRef, edit};
 use crate::btree::pager::Pager;
 use crate::btree::space::disk_state::NeededPages;
 use crate::btree::space::freelist::Freelist;
@@ -59,7 +59,7 @@ struct Candidate {
 struct EarlyValue {
     bucket: Bucket,
     key: Vec<u8>,
-    run: ArenaRun,
+    span: ArenaSpan,
 }
 
 /// The values that are queued for an early write or being written.
@@ -72,7 +72,7 @@ pub(in crate::btree) struct EarlyValues {
     /// The part of them with [`Origin::Appended`].
     appended_pages: u64,
     /// The pages of the longest value since the last checkpoint began.
-    longest_run: u32,
+    longest_span: u32,
     /// `None` unless an early write is in progress.
     in_flight: Option<InFlight>,
 }
@@ -86,13 +86,13 @@ struct InFlight {
 
 impl EarlyValues {
     /// Queues a large value that was just put.
-    pub(in crate::btree) fn queue(&mut self, bucket: Bucket, key: Vec<u8>, run: ArenaRun, origin: Origin) {
-        let pages = run.slots().pages;
+    pub(in crate::btree) fn queue(&mut self, bucket: Bucket, key: Vec<u8>, span: ArenaSpan, origin: Origin) {
+        let pages = span.slots().pages;
         self.queued_pages += u64::from(pages);
         if origin == Origin::Appended {
             self.appended_pages += u64::from(pages);
         }
-        self.longest_run = self.longest_run.max(pages);
+        self.longest_span = self.longest_span.max(pages);
         self.queue.push_back(Candidate { bucket, key, pages, origin });
     }
 
@@ -108,7 +108,7 @@ impl EarlyValues {
         self.queue = VecDeque::new();
         self.queued_pages = 0;
         self.appended_pages = 0;
-        self.longest_run = 0;
+        self.longest_span = 0;
     }
 
     /// Whether an early write is in progress, so that the freelist will return without a checkpoint.
@@ -130,7 +130,7 @@ impl EarlyValues {
 pub(crate) struct EarlyWrite {
     pager: Arc<Pager>,
     context: WriteContext,
-    runs: Vec<ArenaRun>,
+    spans: Vec<ArenaSpan>,
     /// Free pages to overwrite with zeros. Such a write has no values, and needs no space.
     unerased: Vec<PageRange>,
     pub(super) needed: NeededPages,
@@ -169,7 +169,7 @@ impl EarlyWrite {
             if self.is_bulk {
                 writer.prepare_bulk_write()?;
             }
-            Outcome::Written(writer.write_runs(&self.runs)?)
+            Outcome::Written(writer.write_spans(&self.spans)?)
         } else {
             match writer.write_zeros(&self.unerased) {
                 Ok(()) => Outcome::Zeroed(self.unerased),
@@ -231,9 +231,9 @@ impl Tree {
             && (values.len() < MAX_VALUES || max_bytes == usize::MAX)
             && let Some(candidate) = self.early.queue.pop_front()
         {
-            let run = self.current_run(&candidate);
+            let span = self.current_span(&candidate);
             // A candidate with another length than the current value is left from a replaced value.
-            let is_current = run.is_some_and(|run| run.slots().pages == candidate.pages);
+            let is_current = span.is_some_and(|span| span.slots().pages == candidate.pages);
             if is_current && is_held(candidate.bucket, &candidate.key) {
                 held.push(candidate);
                 continue;
@@ -241,13 +241,13 @@ impl Tree {
 
             self.early.uncount(&candidate);
             let Candidate { bucket, key, .. } = candidate;
-            // A key that was put several times has several candidates, which all lead to the same run.
-            if let Some(run) = run
+            // A key that was put several times has several candidates, which all lead to the same span.
+            if let Some(span) = span
                 && !is_held(bucket, &key)
-                && slots.insert(run.first)
+                && slots.insert(span.first)
             {
-                bytes += run.slots().bytes();
-                values.push(EarlyValue { bucket, key, run });
+                bytes += span.slots().bytes();
+                values.push(EarlyValue { bucket, key, span });
             }
         }
 
@@ -257,11 +257,11 @@ impl Tree {
         values
     }
 
-    /// The current value under the candidate's key, if it is a run in the arena.
-    fn current_run(&self, candidate: &Candidate) -> Option<ArenaRun> {
-        match self.bucket(candidate.bucket).run(&candidate.key) {
-            Ok(Some(RunRef::Arena(run))) => Some(run),
-            Ok(Some(RunRef::File(_)) | None) => None,
+    /// The current value under the candidate's key, if it is a span in the arena.
+    fn current_span(&self, candidate: &Candidate) -> Option<ArenaSpan> {
+        match self.bucket(candidate.bucket).span(&candidate.key) {
+            Ok(Some(SpanRef::Arena(span))) => Some(span),
+            Ok(Some(SpanRef::File(_)) | None) => None,
             // An error means a bad file page. The next read that needs the page reports it.
             Err(_) => None,
         }
@@ -282,7 +282,7 @@ impl Tree {
         if !self.has_unerased_free_pages() || self.has_background_write() || self.check_usable().is_err() {
             return None;
         }
-        let unerased = self.next_unerased_runs();
+        let unerased = self.next_unerased_spans();
         if unerased.is_empty() {
             return None;
         }
@@ -293,39 +293,39 @@ impl Tree {
     fn begin_writing(&mut self, values: Vec<EarlyValue>) -> Option<EarlyWrite> {
         let freelist = self.pages.file.lend_for_early_write()?;
         let freelist = self.checkpoints.begin_write(freelist);
-        let runs: Vec<ArenaRun> = values.iter().map(|value| value.run).collect();
-        let needed = self.pages_needed_before(&runs);
-        let current = runs.iter().map(|run| run.first).collect();
+        let spans: Vec<ArenaSpan> = values.iter().map(|value| value.span).collect();
+        let needed = self.pages_needed_before(&spans);
+        let current = spans.iter().map(|span| span.first).collect();
         self.early.in_flight = Some(InFlight { values, current });
         Some(EarlyWrite {
             pager: Arc::clone(&self.pager),
             // The last checkpoint's generation suffices, because no older view refers to these pages.
             context: WriteContext::new(self, freelist, self.generation()),
-            runs,
+            spans,
             unerased: Vec::new(),
             needed,
             is_bulk: false,
         })
     }
 
-    /// The free pages that the file must have before `runs` are written.
-    pub(super) fn pages_needed_before(&self, runs: &[ArenaRun]) -> NeededPages {
+    /// The free pages that the file must have before `spans` are written.
+    pub(super) fn pages_needed_before(&self, spans: &[ArenaSpan]) -> NeededPages {
         // A disk that has failed to grow counts as available again only when values can be written early again. So an
         // attempt without values then needs the same pages as one with values.
-        let only_grows = runs.is_empty() && self.disk_state().can_grow();
+        let only_grows = spans.is_empty() && self.disk_state().can_grow();
         let future = if only_grows { 0 } else { FUTURE_DIRTY_PAGES.min(self.pager.file_pages() / 4) };
 
         // The queue may still count values that were removed, so the dirty pages limit the sum.
         let dirty = self.pages_to_write();
-        let pages_of_runs: u64 = runs.iter().map(|run| u64::from(run.slots().pages)).sum();
-        let run_pages = dirty.min(self.early.queued_pages + pages_of_runs);
+        let pages_of_spans: u64 = spans.iter().map(|span| u64::from(span.slots().pages)).sum();
+        let span_pages = dirty.min(self.early.queued_pages + pages_of_spans);
         NeededPages {
             dirty,
             reserve: self.reserve_pages(),
-            key_run: self.key_run_pages(),
+            key_span: self.key_span_pages(),
             future,
-            run_pages,
-            longest_run: self.early.longest_run,
+            span_pages,
+            longest_span: self.early.longest_span,
         }
     }
 
@@ -342,7 +342,7 @@ impl Tree {
 
         match outcome {
             Outcome::Written(placements) => self.swap_early_values(in_flight, placements)?,
-            Outcome::Zeroed(runs) => self.pages.file.unerased.on_zeroed(&runs),
+            Outcome::Zeroed(spans) => self.pages.file.unerased.on_zeroed(&spans),
             Outcome::NoSpaceForZeros => self.pages.file.unerased.on_lack_of_space(),
         }
         self.checkpoints.record_swap(self.pages.epoch());
@@ -354,7 +354,7 @@ impl Tree {
         assert_eq!(values.len(), placements.len(), "every value was written");
         for (value, placement) in values.into_iter().zip(placements) {
             self.pages.retire_slots(placement.slots);
-            if !current.contains(&value.run.first) {
+            if !current.contains(&value.span.first) {
                 // No state has ever referred to the copy, so it is free at once.
                 self.pages.file.free(placement.range());
                 continue;
@@ -365,8 +365,8 @@ impl Tree {
             let leaf = self.descend(value.bucket, &value.key)?;
             let found = self.arena_page(leaf).search(&value.key);
             let index = found.expect("a value that was not removed is under its key");
-            let copy = FileRun { first: placement.page, len: value.run.len, checksum: placement.checksum };
-            edit::set_run(self.pages.page_mut(leaf), index, RunRef::File(copy));
+            let copy = FileSpan { first: placement.page, len: value.span.len, checksum: placement.checksum };
+            edit::set_span(self.pages.page_mut(leaf), index, SpanRef::File(copy));
         }
         Ok(())
     }
@@ -375,8 +375,8 @@ impl Tree {
     pub(super) fn abort_early_write(&mut self) {
         let Some(InFlight { values, current }) = self.early.in_flight.take() else { return };
         for value in values {
-            if !current.contains(&value.run.first) {
-                self.pages.retire_slots(value.run.slots());
+            if !current.contains(&value.span.first) {
+                self.pages.retire_slots(value.span.slots());
             }
         }
     }

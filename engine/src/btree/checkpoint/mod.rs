@@ -144,7 +144,7 @@ impl Checkpoint {
         // cut would leave a valid meta page whose pages are missing. The read-back finds a lost or misdirected write
         // while the previous state is still the newest, and the pages are still in the arena.
         writer.sync_pages()?;
-        let WrittenPages { placements, has_runs } = writer.finish()?;
+        let WrittenPages { placements, has_spans } = writer.finish()?;
 
         // Step 4: overwrite the older meta page. If a crash tears it, the other one still holds the previous state. The
         // scrub is told first, so that it does not report a half-written page.
@@ -167,7 +167,7 @@ impl Checkpoint {
             writer.truncate(previous_pages.max(meta.pages))?;
         }
 
-        let copies = FileCopies::new(placements, has_runs);
+        let copies = FileCopies::new(placements, has_spans);
         let freelist = self.context.into_freelist();
         Ok(CheckpointDone { txn: self.txn, freelist, meta, free_map_pages, copies })
     }

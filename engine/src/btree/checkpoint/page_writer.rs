@@ -17,10 +17,12 @@ use super::read_back::{ChunksInFlight, ReadBack};
 use super::state::BorrowedFreelist;
 use crate::btree::Tree;
 use crate::btree::locked_file::LockedFile;
-use crate::btree::page::run::{self, RUN_HEADER_BYTES};
-use crate::btree::page::{ArenaRun, Checksum, FileRun, NEWEST_EPOCH, PageRef, Roots, RunRef, edit, header};
+use crate::btree::page::span::{self, SPAN_HEADER_BYTES};
+use crate::btree::page::{
+    ArenaSpan, Checksum, FileSpan, NEWEST_EPOCH, PageRef, Roots, SpanRef, edit, header,
+};
 use crate::btree::pager::{Pager, new_buffer};
-use crate::btree::space::allocator::{Allocator, LONG_RUN_PAGES, Preference};
+use crate::btree::space::allocator::{Allocator, LONG_SPAN_PAGES, Preference};
 use crate::btree::space::freelist::Freelist;
 use crate::error::Error;
 use crate::file::File;
@@ -134,7 +136,7 @@ impl WriteContext {
     }
 }
 
-/// Where an arena page or run was written in the file.
+/// Where an arena page or span was written in the file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Placement {
     pub(super) slots: SlotRange,
@@ -148,13 +150,13 @@ impl Placement {
     }
 }
 
-/// The arena pages and runs that a [`PageWriter`] has written.
+/// The arena pages and spans that a [`PageWriter`] has written.
 #[derive(Default)]
 pub(super) struct WrittenPages {
     /// In the order in which they were written.
     pub(super) placements: Vec<Placement>,
     /// By bucket: whether a large value of one of its leaves was written.
-    pub(super) has_runs: [bool; BUCKETS],
+    pub(super) has_spans: [bool; BUCKETS],
 }
 
 /// Allocates file pages and writes them through a buffer.
@@ -228,12 +230,12 @@ impl PageWriter<'_> {
         let mut bytes = [0; PAGE_BYTES];
         edit::copy(source, &mut bytes);
 
-        // The children and runs are written first, because the page stores their places and checksums.
+        // The children and spans are written first, because the page stores their places and checksums.
         for index in 0..source.len() {
             if source.is_leaf() {
-                if let Some(RunRef::Arena(run)) = source.run(index) {
-                    self.written.has_runs[usize::from(source.bucket().0)] = true;
-                    edit::set_run(&mut bytes, index, RunRef::File(self.write_run(run)?));
+                if let Some(SpanRef::Arena(span)) = source.span(index) {
+                    self.written.has_spans[usize::from(source.bucket().0)] = true;
+                    edit::set_span(&mut bytes, index, SpanRef::File(self.write_span(span)?));
                 }
             } else if let child @ PageRef::Arena { .. } = source.child_page(index) {
                 edit::set_child_page(&mut bytes, index, self.write_subtree(child)?);
@@ -248,38 +250,38 @@ impl PageWriter<'_> {
         Ok(PageRef::File { page, checksum })
     }
 
-    fn write_run(&mut self, source: ArenaRun) -> Result<FileRun, Error> {
+    fn write_span(&mut self, source: ArenaSpan) -> Result<FileSpan, Error> {
         let slots = source.slots();
         let first = self.alloc(slots.pages)?;
-        let bytes = self.pager.arena_run(source);
+        let bytes = self.pager.arena_span(source);
 
-        // A published run must not change, so the header for the file is built apart from it.
-        let mut header = run::new_header(source.len);
-        run::set_generation(&mut header, self.generation);
-        let checksum = Checksum::of(&header, first).continued(&bytes[RUN_HEADER_BYTES..]);
+        // A published span must not change, so the header for the file is built apart from it.
+        let mut header = span::new_header(source.len);
+        span::set_generation(&mut header, self.generation);
+        let checksum = Checksum::of(&header, first).continued(&bytes[SPAN_HEADER_BYTES..]);
         checksum.store_in(&mut header);
 
         let mut first_page = [0; PAGE_BYTES];
-        first_page[..RUN_HEADER_BYTES].copy_from_slice(&header);
-        first_page[RUN_HEADER_BYTES..].copy_from_slice(&bytes[RUN_HEADER_BYTES..PAGE_BYTES]);
+        first_page[..SPAN_HEADER_BYTES].copy_from_slice(&header);
+        first_page[SPAN_HEADER_BYTES..].copy_from_slice(&bytes[SPAN_HEADER_BYTES..PAGE_BYTES]);
         self.put(first, &first_page)?;
         self.put(first + 1, &bytes[PAGE_BYTES..])?;
         self.written.placements.push(Placement { slots, page: first, checksum });
-        Ok(FileRun { first, len: source.len, checksum })
+        Ok(FileSpan { first, len: source.len, checksum })
     }
 
-    /// Writes large values and reads them back. Returns their placements in the order of `runs`. A failed write frees
+    /// Writes large values and reads them back. Returns their placements in the order of `spans`. A failed write frees
     /// their pages again.
-    pub(super) fn write_runs(mut self, runs: &[ArenaRun]) -> Result<Vec<Placement>, Error> {
+    pub(super) fn write_spans(mut self, spans: &[ArenaSpan]) -> Result<Vec<Placement>, Error> {
         // A buffered write can still fail after it has returned, and only a sync reports that.
-        let needs_sync = !self.file.writes_directly() && !runs.is_empty();
-        let bytes: usize = runs.iter().map(|run| run.slots().bytes()).sum();
+        let needs_sync = !self.file.writes_directly() && !spans.is_empty();
+        let bytes: usize = spans.iter().map(|span| span.slots().bytes()).sum();
         if LIGHT_WRITE_BYTES.contains(&bytes) && self.delays_commits {
             self.buffer = new_buffer(LIGHT_CHUNK_BYTES)?;
             self.syncs_each_chunk = needs_sync && self.syncs_light_chunks;
         }
 
-        if let Err(error) = self.write_and_flush(runs) {
+        if let Err(error) = self.write_and_flush(spans) {
             self.free_allocated();
             return Err(error);
         }
@@ -289,9 +291,9 @@ impl PageWriter<'_> {
         Ok(self.finish()?.placements)
     }
 
-    fn write_and_flush(&mut self, runs: &[ArenaRun]) -> Result<(), Error> {
-        for run in runs {
-            self.write_run(*run)?;
+    fn write_and_flush(&mut self, spans: &[ArenaSpan]) -> Result<(), Error> {
+        for span in spans {
+            self.write_span(*span)?;
         }
         self.flush()
     }
@@ -355,7 +357,7 @@ impl<'a> PageWriter<'a> {
     pub(super) fn alloc(&mut self, pages: u32) -> Result<FilePage, Error> {
         // This growth only saves writes, so a full disk is no error here.
         if self.allocator.wants_growth(self.freelist, pages)
-            && let Err(error) = self.grow(pages.max(LONG_RUN_PAGES))
+            && let Err(error) = self.grow(pages.max(LONG_SPAN_PAGES))
             && !error.is_lack_of_space()
         {
             return Err(error);
@@ -391,18 +393,18 @@ impl<'a> PageWriter<'a> {
         self.grow_by_missing(missing)
     }
 
-    /// Ensures that runs of `run_pages` pages find at least `pages` free pages, and grows the file if needed.
-    pub(in crate::btree) fn ensure_consecutive(&mut self, pages: u64, run_pages: u32) -> Result<(), Error> {
-        let missing = self.freelist.missing_in_runs(pages, run_pages);
-        self.grow_by_missing(missing.next_multiple_of(run_pages.into()))
+    /// Ensures that spans of `span_pages` pages find at least `pages` free pages, and grows the file if needed.
+    pub(in crate::btree) fn ensure_consecutive(&mut self, pages: u64, span_pages: u32) -> Result<(), Error> {
+        let missing = self.freelist.missing_in_spans(pages, span_pages);
+        self.grow_by_missing(missing.next_multiple_of(span_pages.into()))
     }
 
-    /// Like [`Tree::make_run`].
-    pub(in crate::btree) fn ensure_run(&mut self, pages: u64) -> Result<(), Error> {
+    /// Like [`Tree::make_span`].
+    pub(in crate::btree) fn ensure_span(&mut self, pages: u64) -> Result<(), Error> {
         let missing = (self.freelist.used_end() + pages).saturating_sub(self.freelist.pages());
-        let has_run = |freelist: &Freelist| freelist.runs().any(|run| u64::from(run.pages) >= pages);
+        let has_span = |freelist: &Freelist| freelist.spans().any(|span| u64::from(span.pages) >= pages);
         match self.grow_by_missing(missing) {
-            Err(error) if error.is_lack_of_space() && has_run(self.freelist) => Ok(()),
+            Err(error) if error.is_lack_of_space() && has_span(self.freelist) => Ok(()),
             grown => grown,
         }
     }
@@ -502,14 +504,15 @@ fn pages_in(bytes: &[u8]) -> u32 {
 const CHUNK_PAGES: u32 = (WRITE_BYTES / PAGE_BYTES) as u32;
 
 impl PageWriter<'_> {
-    /// Durably overwrites runs of free pages. Pages that are zeros already, such as most of the reserve, are only read.
-    pub(super) fn write_zeros(&mut self, runs: &[PageRange]) -> Result<(), Error> {
+    /// Durably overwrites spans of free pages. Pages that are zeros already, such as most of the reserve, are only
+    /// read.
+    pub(super) fn write_zeros(&mut self, spans: &[PageRange]) -> Result<(), Error> {
         // Nothing relies on these pages, and they should not fill the page cache.
         self.read_back = ReadBack::Off;
         let mut buffer = new_buffer(WRITE_BYTES)?;
         let zeros = [0; PAGE_BYTES];
         let mut has_written = false;
-        for chunk in runs.iter().copied().flat_map(chunks) {
+        for chunk in spans.iter().copied().flat_map(chunks) {
             let found = buffer.fill(chunk.bytes());
             // Nothing needs these pages, so one that cannot be read is no error.
             let is_read = self.pager.read_device(chunk.first, found).is_ok();
@@ -530,7 +533,7 @@ impl PageWriter<'_> {
     }
 }
 
-fn chunks(run: PageRange) -> impl Iterator<Item = PageRange> {
-    let starts = (0..run.pages).step_by(CHUNK_PAGES as usize);
-    starts.map(move |start| PageRange::new(run.first + start, CHUNK_PAGES.min(run.pages - start)))
+fn chunks(span: PageRange) -> impl Iterator<Item = PageRange> {
+    let starts = (0..span.pages).step_by(CHUNK_PAGES as usize);
+    starts.map(move |start| PageRange::new(span.first + start, CHUNK_PAGES.min(span.pages - start)))
 }

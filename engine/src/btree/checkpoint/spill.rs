@@ -21,7 +21,7 @@ use super::meta::Meta;
 use super::page_writer::{PaceFn, PageWriter, Placement, WriteContext};
 use super::{CheckpointDone, used_and_free};
 use crate::btree::Tree;
-use crate::btree::page::{PageRef, Roots, RunRef};
+use crate::btree::page::{PageRef, Roots, SpanRef};
 use crate::btree::space::disk_state::NeededPages;
 use crate::btree::space::freelist::Freelist;
 use crate::error::Error;
@@ -145,7 +145,7 @@ impl Tree {
         };
 
         let pending_free = &mut checkpoint.superseded.pending_free;
-        for range in replaced.runs() {
+        for range in replaced.spans() {
             pending_free.extend(range.end());
             pending_free.try_free(range).map_err(used_and_free)?;
         }
@@ -170,21 +170,21 @@ impl Tree {
         let &Meta { roots, user, .. } = self.checkpoints.durable();
         self.working.replace_roots(roots);
         self.set_meta(user);
-        // The run tables may list spilled runs.
-        self.pages.views.newest().run_tables.invalidate();
+        // The span tables may list spilled spans.
+        self.pages.views.newest().span_tables.invalidate();
         // This forces a new view, even if the newest one has the same roots.
         self.checkpoints.record_swap(self.pages.epoch());
         self.publish_and_reclaim();
         self.retry_growth()
     }
 
-    /// Retires the pages and runs of a subtree that are in the arena. The recursion is as deep as the tree.
+    /// Retires the pages and spans of a subtree that are in the arena. The recursion is as deep as the tree.
     fn retire_dirty_subtree(&mut self, slot: ArenaSlot) {
         for index in 0..self.arena_page(slot).len() {
             let page = self.arena_page(slot);
             if page.is_leaf() {
-                if let Some(RunRef::Arena(run)) = page.run(index) {
-                    self.pages.retire_slots(run.slots());
+                if let Some(SpanRef::Arena(span)) = page.span(index) {
+                    self.pages.retire_slots(span.slots());
                 }
             } else if let PageRef::Arena { slot: child, .. } = page.child_page(index) {
                 self.retire_dirty_subtree(child);

@@ -24,7 +24,7 @@ use base::mutants::fault;
 use super::CheckpointDone;
 use super::page_writer::Placement;
 use crate::btree::Tree;
-use crate::btree::page::{Checksum, FileRun, PageRef, RunRef, edit};
+use crate::btree::page::{Checksum, FileSpan, PageRef, SpanRef, edit};
 use crate::btree::search::read::ReadTxn;
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, FilePage, PageNumber};
@@ -33,27 +33,27 @@ use crate::schema::{BUCKETS, Bucket};
 /// A slice retires this many placements for each page that it may visit, because that is cheaper.
 const RETIRED_PER_VISIT: usize = 8;
 
-/// The copies that a checkpoint has made of arena pages and runs.
+/// The copies that a checkpoint has made of arena pages and spans.
 pub(super) struct FileCopies {
     /// The placements whose slots are not yet retired.
     placements: Vec<Placement>,
     /// By the first slot of a placement: the first page and the checksum of its copy. Otherwise [`NOT_PLACED`].
     by_slot: Vec<(FilePage, Checksum)>,
-    /// By bucket: whether a leaf may refer to a placed run. Otherwise the walk need not read the leaves.
-    has_runs: [bool; BUCKETS],
+    /// By bucket: whether a leaf may refer to a placed span. Otherwise the walk need not read the leaves.
+    has_spans: [bool; BUCKETS],
 }
 
 /// No copy is in a meta page.
 const NOT_PLACED: FilePage = FilePage(0);
 
 impl FileCopies {
-    pub(super) fn new(placements: Vec<Placement>, has_runs: [bool; BUCKETS]) -> FileCopies {
+    pub(super) fn new(placements: Vec<Placement>, has_spans: [bool; BUCKETS]) -> FileCopies {
         let slots = placements.iter().map(|placement| placement.slots.first.index() + 1).max().unwrap_or(0);
         let mut by_slot = vec![(NOT_PLACED, Checksum::default()); slots];
         for placement in &placements {
             by_slot[placement.slots.first.index()] = (placement.page, placement.checksum);
         }
-        FileCopies { placements, by_slot, has_runs }
+        FileCopies { placements, by_slot, has_spans }
     }
 
     fn of(&self, slot: ArenaSlot) -> Option<(FilePage, Checksum)> {
@@ -188,21 +188,21 @@ impl Tree {
         *budget = budget.saturating_sub(1);
         if level > 0 {
             self.swap_children(slot, level, swap, from, budget)
-        } else if swap.copies.has_runs[usize::from(swap.bucket)] {
-            self.swap_runs(slot, &swap.copies)
+        } else if swap.copies.has_spans[usize::from(swap.bucket)] {
+            self.swap_spans(slot, &swap.copies)
         } else {
             Ok(Visited::default())
         }
     }
 
-    fn swap_runs(&mut self, leaf: ArenaSlot, copies: &FileCopies) -> Result<Visited, Error> {
+    fn swap_spans(&mut self, leaf: ArenaSlot, copies: &FileCopies) -> Result<Visited, Error> {
         let mut slot = leaf;
         for index in 0..self.arena_page(slot).len() {
-            let Some(RunRef::Arena(run)) = self.arena_page(slot).run(index) else { continue };
-            let Some((first, checksum)) = copies.of(run.first) else { continue };
+            let Some(SpanRef::Arena(span)) = self.arena_page(slot).span(index) else { continue };
+            let Some((first, checksum)) = copies.of(span.first) else { continue };
             slot = self.make_private(slot)?;
-            let copy = FileRun { first, len: run.len, checksum };
-            edit::set_run(self.pages.page_mut(slot), index, RunRef::File(copy));
+            let copy = FileSpan { first, len: span.len, checksum };
+            edit::set_span(self.pages.page_mut(slot), index, SpanRef::File(copy));
         }
         Ok(Visited::in_arena(leaf, slot, None))
     }

@@ -6,7 +6,7 @@
 //! | | 2 | 4 | key prefix |
 //! | leaf cell | 0 | 2 | length of the suffix |
 //! | | 2 | 2 | [`ValueWord`] |
-//! | | 4 | | the suffix, and then the value or a [`RunRef`] |
+//! | | 4 | | the suffix, and then the value or a [`SpanRef`] |
 //! | branch cell | 0 | 2 | length of the suffix |
 //! | | 2 | 16 | [`Child`] |
 //! | | 18 | | the suffix of the separator |
@@ -19,8 +19,8 @@ use std::hint::select_unpredictable;
 
 use super::header::HEADER_BYTES;
 use super::parts::{field, slice, u16_field};
-use super::reference::{CHILD_BYTES, CHILD_COUNT_OFFSET, RUN_REF_BYTES};
-use super::{Child, FileRun, Page, PageRef, RunRef, put_u16, put_u32};
+use super::reference::{CHILD_BYTES, CHILD_COUNT_OFFSET, SPAN_REF_BYTES};
+use super::{Child, FileSpan, Page, PageRef, SpanRef, put_u16, put_u32};
 use crate::btree::Weight;
 use crate::limits::PAGE_BYTES;
 use crate::short_bytes::copy_short;
@@ -40,8 +40,8 @@ pub(crate) struct ValueWord(u16);
 
 impl ValueWord {
     pub(super) const BYTES: usize = 2;
-    /// The cell has a [`RunRef`] in place of the value.
-    const IN_RUN: u16 = 0x8000;
+    /// The cell has a [`SpanRef`] in place of the value.
+    const IN_SPAN: u16 = 0x8000;
     /// These two are the entry's [`Weight`].
     const DEAD: u16 = 0x4000;
     const SHADOWS: u16 = 0x2000;
@@ -54,8 +54,8 @@ impl ValueWord {
     }
 
     #[inline]
-    pub(crate) fn in_run(weight: Weight) -> ValueWord {
-        ValueWord(ValueWord::IN_RUN).with_weight(weight)
+    pub(crate) fn in_span(weight: Weight) -> ValueWord {
+        ValueWord(ValueWord::IN_SPAN).with_weight(weight)
     }
 
     #[inline(always)]
@@ -74,8 +74,8 @@ impl ValueWord {
     }
 
     #[inline(always)]
-    pub(crate) fn is_in_run(self) -> bool {
-        self.0 & ValueWord::IN_RUN != 0
+    pub(crate) fn is_in_span(self) -> bool {
+        self.0 & ValueWord::IN_SPAN != 0
     }
 
     #[inline(always)]
@@ -91,7 +91,7 @@ impl ValueWord {
     /// The bytes of the cell after its suffix.
     #[inline(always)]
     pub(super) fn value_bytes(self) -> usize {
-        if self.is_in_run() { RUN_REF_BYTES } else { usize::from(self.0 & ValueWord::LENGTH) }
+        if self.is_in_span() { SPAN_REF_BYTES } else { usize::from(self.0 & ValueWord::LENGTH) }
     }
 
     #[inline]
@@ -104,14 +104,14 @@ impl ValueWord {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Value<'a> {
     Inline(&'a [u8]),
-    Run(RunRef),
+    Span(SpanRef),
 }
 
 impl Value<'_> {
     pub(crate) fn len(&self) -> usize {
         match self {
             Value::Inline(bytes) => bytes.len(),
-            Value::Run(run) => run.len(),
+            Value::Span(span) => span.len(),
         }
     }
 }
@@ -242,7 +242,7 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// In a leaf: the value word, and the inline value or the reference to a run.
+    /// In a leaf: the value word, and the inline value or the reference to a span.
     #[inline(always)]
     fn word_and_value(self, index: usize) -> (ValueWord, &'a [u8]) {
         if let Some(patch) = self.patch(index) {
@@ -253,7 +253,7 @@ impl<'a> Page<'a> {
         (word, slice(cell, LEAF_SUFFIX_OFFSET + suffix_len(cell), word.value_bytes()))
     }
 
-    /// The bytes after the suffix: an inline value, the reference to a run, or none in a branch.
+    /// The bytes after the suffix: an inline value, the reference to a span, or none in a branch.
     #[inline(always)]
     pub(super) fn value_part(self, index: usize) -> &'a [u8] {
         if !self.is_leaf() {
@@ -272,22 +272,22 @@ impl<'a> Page<'a> {
     #[inline(always)]
     pub(crate) fn value(self, index: usize) -> Value<'a> {
         let (word, value) = self.word_and_value(index);
-        if word.is_in_run() { Value::Run(RunRef::decode(field(value, 0))) } else { Value::Inline(value) }
+        if word.is_in_span() { Value::Span(SpanRef::decode(field(value, 0))) } else { Value::Inline(value) }
     }
 
-    /// The run of an entry in a leaf; `None` for an inline value.
-    pub(crate) fn run(self, index: usize) -> Option<RunRef> {
+    /// The span of an entry in a leaf; `None` for an inline value.
+    pub(crate) fn span(self, index: usize) -> Option<SpanRef> {
         match self.value(index) {
-            Value::Run(run) => Some(run),
+            Value::Span(span) => Some(span),
             Value::Inline(_) => None,
         }
     }
 
-    /// Like [`Page::run`], and also `None` for a run in the arena.
-    pub(crate) fn file_run(self, index: usize) -> Option<FileRun> {
-        match self.run(index)? {
-            RunRef::File(run) => Some(run),
-            RunRef::Arena(_) => None,
+    /// Like [`Page::span`], and also `None` for a span in the arena.
+    pub(crate) fn file_span(self, index: usize) -> Option<FileSpan> {
+        match self.span(index)? {
+            SpanRef::File(span) => Some(span),
+            SpanRef::Arena(_) => None,
         }
     }
 

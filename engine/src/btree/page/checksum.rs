@@ -1,4 +1,4 @@
-//! The checksum with which every leaf, branch, run and page of the free map begins.
+//! The checksum with which every leaf, branch, span and page of the free map begins.
 
 use std::fmt;
 
@@ -12,12 +12,12 @@ pub(super) const COVERED_OFFSET: usize = CHECKSUM_OFFSET + size_of::<u32>();
 /// written.
 const SEED: u32 = u32::from_be_bytes(*b"grvn");
 
-/// The CRC-32 of a page or run in the file. The reference to the page repeats it.
+/// The CRC-32 of a page or span in the file. The reference to the page repeats it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checksum(pub(crate) u32);
 
 impl Checksum {
-    /// Computes the checksum of a page, or of all pages of a run, that begins at `page`.
+    /// Computes the checksum of a page, or of all pages of a span, that begins at `page`.
     pub(crate) fn of(bytes: &[u8], page: FilePage) -> Checksum {
         Checksum(SEED ^ page.0).continued(&bytes[COVERED_OFFSET..])
     }
@@ -29,7 +29,7 @@ impl Checksum {
         Checksum(hasher.finalize())
     }
 
-    /// Reads the checksum that a page or run stores.
+    /// Reads the checksum that a page or span stores.
     #[inline]
     pub(crate) fn stored_in(bytes: &[u8]) -> Checksum {
         Checksum(u32_at(bytes, CHECKSUM_OFFSET))

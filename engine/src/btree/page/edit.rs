@@ -6,8 +6,8 @@ use super::build::Entry;
 use super::cell::{self, FIXED_OFFSET, LEAF_SUFFIX_OFFSET, POINTER_BYTES, key_prefix};
 use super::header::{self, HEADER_BYTES};
 use super::parts::slice;
-use super::reference::{CHILD_COUNT_OFFSET, RUN_REF_BYTES};
-use super::{COVERED_OFFSET, Lines, Page, PageRef, RunRef, ValueWord, patches};
+use super::reference::{CHILD_COUNT_OFFSET, SPAN_REF_BYTES};
+use super::{COVERED_OFFSET, Lines, Page, PageRef, SpanRef, ValueWord, patches};
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 use crate::short_bytes::{copy_short, strip_prefix};
@@ -165,12 +165,12 @@ pub(crate) fn set_child_count(bytes: &mut PageBytes, index: usize, count: u64) -
     overwrite(bytes, at, count.to_le_bytes())
 }
 
-/// Points a large value of a leaf at another run.
-pub(crate) fn set_run(bytes: &mut PageBytes, index: usize, run: RunRef) {
+/// Points a large value of a leaf at another span.
+pub(crate) fn set_span(bytes: &mut PageBytes, index: usize, span: SpanRef) {
     let page = Page::new(bytes);
-    assert!(page.run(index).is_some(), "the cell has a large value");
+    assert!(page.span(index).is_some(), "the cell has a large value");
     let cell_end = page.cell_offset(index) + page.cell_len(index);
-    overwrite(bytes, cell_end - RUN_REF_BYTES, run.encode());
+    overwrite(bytes, cell_end - SPAN_REF_BYTES, span.encode());
 }
 
 #[inline]

@@ -8,7 +8,7 @@
 //!   | header | common prefix | pointers ->     gap     <- cells |
 //! ```
 //!
-//! A cell of a branch refers to a child, and a cell of a leaf may refer to a large value (`reference`, `run`). Numbers
+//! A cell of a branch refers to a child, and a cell of a leaf may refer to a large value (`reference`, `span`). Numbers
 //! are little endian. In the arena, the gap of a leaf may hold newer values of its entries (`patches`).
 //!
 //! Worked example: a leaf of bucket 0 with `pod-a` = `1` and `pod-b` = `22`, both live. The common prefix is `pod-`,
@@ -40,8 +40,8 @@ mod numbers;
 mod parts;
 pub(super) mod patches;
 mod reference;
-pub(super) mod run;
 mod search;
+pub(super) mod span;
 mod validate;
 
 pub(crate) use cell::{Value, ValueWord};
@@ -52,5 +52,5 @@ pub(crate) use lines::Lines;
 pub(crate) use numbers::{put_u16, put_u32, put_u64, u32_at, u64_at};
 pub(crate) use parts::Page;
 pub(crate) use patches::NEWEST_EPOCH;
-pub(crate) use reference::{ArenaRun, Child, ExpectedPage, FileRun, PageRef, Root, Roots, RunRef};
+pub(crate) use reference::{ArenaSpan, Child, ExpectedPage, FileSpan, PageRef, Root, Roots, SpanRef};
 pub(crate) use validate::{validate, validate_header};

@@ -5,15 +5,15 @@
 //! | child | 0 | 4 | page | slot, with the top bit set |
 //! | | 4 | 4 | checksum of that page | offset of the header in that slot |
 //! | | 8 | 8 | live entries in the subtree | the same |
-//! | run | 0 | 4 | first page | first slot, with the top bit set |
+//! | span | 0 | 4 | first page | first slot, with the top bit set |
 //! | | 4 | 4 | length of the value | the same |
-//! | | 8 | 4 | checksum of the run | zero |
+//! | | 8 | 4 | checksum of the span | zero |
 //!
 //! Only a page in the arena refers to the arena. But a mapped page can become corrupt, and then have the top bit set in
 //! a reference. So a reference counts as one to the arena only if its other field agrees. Otherwise it is a reference
 //! to a page beyond the end of the file, and following it is an error.
 
-use super::{Checksum, HeaderOffset, Shape, put_u32, put_u64, run, u32_at};
+use super::{Checksum, HeaderOffset, Shape, put_u32, put_u64, span, u32_at};
 use crate::limits::MAX_PAGES;
 use crate::mmap::{ArenaSlot, FilePage, PageRange, SlotRange};
 use crate::schema::{BUCKETS, Bucket};
@@ -29,9 +29,9 @@ pub(crate) const PAGE_REF_BYTES: usize = 8;
 pub(super) const CHILD_COUNT_OFFSET: usize = PAGE_REF_BYTES;
 pub(super) const CHILD_BYTES: usize = 16;
 
-const RUN_LEN_OFFSET: usize = 4;
-const RUN_CHECKSUM_OFFSET: usize = 8;
-pub(super) const RUN_REF_BYTES: usize = 12;
+const SPAN_LEN_OFFSET: usize = 4;
+const SPAN_CHECKSUM_OFFSET: usize = 8;
+pub(super) const SPAN_REF_BYTES: usize = 12;
 
 /// Where a leaf or branch is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,13 +171,13 @@ impl Root {
 
 /// Where a large value is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RunRef {
-    File(FileRun),
-    Arena(ArenaRun),
+pub(crate) enum SpanRef {
+    File(FileSpan),
+    Arena(ArenaSpan),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FileRun {
+pub(crate) struct FileSpan {
     pub(crate) first: FilePage,
     /// The length of the value in bytes.
     pub(crate) len: u32,
@@ -185,47 +185,47 @@ pub(crate) struct FileRun {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ArenaRun {
+pub(crate) struct ArenaSpan {
     pub(crate) first: ArenaSlot,
     /// The length of the value in bytes.
     pub(crate) len: u32,
 }
 
-impl FileRun {
+impl FileSpan {
     #[inline]
     pub(crate) fn range(self) -> PageRange {
-        PageRange::new(self.first, run::pages_for(self.len as usize))
+        PageRange::new(self.first, span::pages_for(self.len as usize))
     }
 }
 
-impl ArenaRun {
+impl ArenaSpan {
     #[inline]
     pub(crate) fn slots(self) -> SlotRange {
-        SlotRange::new(self.first, run::pages_for(self.len as usize))
+        SlotRange::new(self.first, span::pages_for(self.len as usize))
     }
 }
 
-impl RunRef {
+impl SpanRef {
     /// The length of the value in bytes.
     #[inline]
     pub(crate) fn len(self) -> usize {
         match self {
-            RunRef::File(run) => run.len as usize,
-            RunRef::Arena(run) => run.len as usize,
+            SpanRef::File(span) => span.len as usize,
+            SpanRef::Arena(span) => span.len as usize,
         }
     }
 
     #[inline]
     pub(crate) fn pages(self) -> u32 {
-        run::pages_for(self.len())
+        span::pages_for(self.len())
     }
 
     /// The first field of the stored form.
     #[inline]
     pub(crate) fn stored_number(self) -> u32 {
         match self {
-            RunRef::File(run) => run.first.0,
-            RunRef::Arena(run) => run.first.0 | IN_ARENA,
+            SpanRef::File(span) => span.first.0,
+            SpanRef::Arena(span) => span.first.0 | IN_ARENA,
         }
     }
 
@@ -235,22 +235,22 @@ impl RunRef {
     }
 
     #[inline(always)]
-    pub(super) fn decode(bytes: [u8; RUN_REF_BYTES]) -> RunRef {
+    pub(super) fn decode(bytes: [u8; SPAN_REF_BYTES]) -> SpanRef {
         let number = u32_at(&bytes, NUMBER_OFFSET);
-        let len = u32_at(&bytes, RUN_LEN_OFFSET);
-        let checksum = u32_at(&bytes, RUN_CHECKSUM_OFFSET);
+        let len = u32_at(&bytes, SPAN_LEN_OFFSET);
+        let checksum = u32_at(&bytes, SPAN_CHECKSUM_OFFSET);
         if number & IN_ARENA != 0 && checksum == 0 {
-            return RunRef::Arena(ArenaRun { first: ArenaSlot(number & !IN_ARENA), len });
+            return SpanRef::Arena(ArenaSpan { first: ArenaSlot(number & !IN_ARENA), len });
         }
-        RunRef::File(FileRun { first: FilePage(number), len, checksum: Checksum(checksum) })
+        SpanRef::File(FileSpan { first: FilePage(number), len, checksum: Checksum(checksum) })
     }
 
-    pub(crate) fn encode(self) -> [u8; RUN_REF_BYTES] {
-        let mut bytes = [0; RUN_REF_BYTES];
+    pub(crate) fn encode(self) -> [u8; SPAN_REF_BYTES] {
+        let mut bytes = [0; SPAN_REF_BYTES];
         put_u32(&mut bytes, NUMBER_OFFSET, self.stored_number());
-        put_u32(&mut bytes, RUN_LEN_OFFSET, self.len() as u32);
-        if let RunRef::File(run) = self {
-            put_u32(&mut bytes, RUN_CHECKSUM_OFFSET, run.checksum.0);
+        put_u32(&mut bytes, SPAN_LEN_OFFSET, self.len() as u32);
+        if let SpanRef::File(span) = self {
+            put_u32(&mut bytes, SPAN_CHECKSUM_OFFSET, span.checksum.0);
         }
         bytes
     }
@@ -273,14 +273,14 @@ mod tests {
             assert_eq!(PageRef::decode(bytes), reference);
         }
 
-        let in_file = RunRef::File(FileRun { first: FilePage(7), len: 9, checksum: CHECKSUM });
-        let in_arena = RunRef::Arena(ArenaRun { first: ArenaSlot(7), len: 9 });
+        let in_file = SpanRef::File(FileSpan { first: FilePage(7), len: 9, checksum: CHECKSUM });
+        let in_arena = SpanRef::Arena(ArenaSpan { first: ArenaSlot(7), len: 9 });
         for (reference, bytes) in [
             (in_file, [7, 0, 0, 0, 9, 0, 0, 0, 1, 2, 3, 4]),
             (in_arena, [7, 0, 0, 0x80, 9, 0, 0, 0, 0, 0, 0, 0]),
         ] {
             assert_eq!(reference.encode(), bytes);
-            assert_eq!(RunRef::decode(bytes), reference);
+            assert_eq!(SpanRef::decode(bytes), reference);
         }
     }
 
@@ -289,8 +289,8 @@ mod tests {
         let beyond = FilePage(7 | IN_ARENA);
         let child = PageRef::decode([7, 0, 0, 0x80, 1, 2, 3, 4]);
         assert_eq!(child, PageRef::File { page: beyond, checksum: CHECKSUM });
-        let run = RunRef::decode([7, 0, 0, 0x80, 9, 0, 0, 0, 1, 2, 3, 4]);
-        assert_eq!(run, RunRef::File(FileRun { first: beyond, len: 9, checksum: CHECKSUM }));
-        assert!(!child.is_valid_in_file() && !run.is_valid_in_file());
+        let span = SpanRef::decode([7, 0, 0, 0x80, 9, 0, 0, 0, 1, 2, 3, 4]);
+        assert_eq!(span, SpanRef::File(FileSpan { first: beyond, len: 9, checksum: CHECKSUM }));
+        assert!(!child.is_valid_in_file() && !span.is_valid_in_file());
     }
 }

@@ -85,7 +85,7 @@ fn validate_bounds(page: Page<'_>, index: usize) -> Result<usize, &'static str> 
 #[inline]
 fn has_valid_reference(page: Page<'_>, index: usize) -> bool {
     if page.is_leaf() {
-        page.run(index).is_none_or(|run| run.is_valid_in_file())
+        page.span(index).is_none_or(|span| span.is_valid_in_file())
     } else {
         page.child_page(index).is_valid_in_file()
     }

@@ -11,7 +11,7 @@
 #![expect(unsafe_code, reason = "readers do not borrow the writer of the arena")]
 
 use super::Pager;
-use crate::btree::page::{ArenaRun, HeaderOffset, Page};
+use crate::btree::page::{ArenaSpan, HeaderOffset, Page};
 use crate::mmap::ArenaSlot;
 
 impl Pager {
@@ -22,10 +22,10 @@ impl Pager {
         unsafe { Page::in_arena(self.arena.shared_page(slot), header, epoch) }
     }
 
-    /// All pages of a run.
+    /// All pages of a span.
     #[inline]
-    pub(in crate::btree) fn arena_run(&self, run: ArenaRun) -> &[u8] {
-        // SAFETY: by the rules above, the caller's state holds the slots. A run gets a reference when it is complete.
-        unsafe { self.arena.part(run.first, 0..run.slots().bytes()) }
+    pub(in crate::btree) fn arena_span(&self, span: ArenaSpan) -> &[u8] {
+        // SAFETY: by the rules above, the caller's state holds the slots. A span gets a reference when it is complete.
+        unsafe { self.arena.part(span.first, 0..span.slots().bytes()) }
     }
 }

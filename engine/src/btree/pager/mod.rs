@@ -4,7 +4,7 @@
 //! | file | job |
 //! |---|---|
 //! | this one | the map, the arena, the length of the file, and whether writing has stopped |
-//! | `read` | following a reference, copying a page or run, and reading a few pages of a large value |
+//! | `read` | following a reference, copying a page or span, and reading a few pages of a large value |
 //! | `held` | the reads of the arena, and the rules on which their safety rests |
 //! | `prefetch` | loading pages before they are needed |
 //! | `verify` | checking bytes of the file against their checksum and their reference |

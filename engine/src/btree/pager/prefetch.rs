@@ -4,19 +4,19 @@ use std::ptr::NonNull;
 
 use super::Pager;
 use crate::btree::cache::read_mode::ReadContext;
-use crate::btree::page::{FileRun, PageRef, RunRef, Value};
+use crate::btree::page::{FileSpan, PageRef, SpanRef, Value};
 use crate::btree::verified::Trust;
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, FilePage, LINE_BYTES, PageRange, SharedPage, prefetch};
 
 /// Prefetches into the CPU cache. They ignore an invalid reference.
 impl Pager {
-    /// Prefetches the first bytes of a value: one cache line, which for a run includes its header.
+    /// Prefetches the first bytes of a value: one cache line, which for a span includes its header.
     pub(crate) fn prefetch_value(&self, value: Value<'_>) {
         let first_page = match value {
             Value::Inline(bytes) => return prefetch(bytes.get(..LINE_BYTES).unwrap_or(bytes)),
-            Value::Run(RunRef::File(run)) => self.unverified_in_file(run.first),
-            Value::Run(RunRef::Arena(run)) => self.unverified_in_arena(run.first),
+            Value::Span(SpanRef::File(span)) => self.unverified_in_file(span.first),
+            Value::Span(SpanRef::Arena(span)) => self.unverified_in_arena(span.first),
         };
         if let Some(page) = first_page {
             page.prefetch(0..LINE_BYTES);
@@ -79,12 +79,12 @@ impl Pager {
         base::threads::Stage::call_device(|| self.map.populate(range.offset(), range.bytes()));
     }
 
-    /// Reads and verifies a run, so that the next access does not wait for the device.
-    pub(in crate::btree) fn read_ahead(&self, run: FileRun, context: ReadContext<'_>) -> Result<(), Error> {
-        if self.is_in_file(run.range()) {
-            self.populate(run.range());
+    /// Reads and verifies a span, so that the next access does not wait for the device.
+    pub(in crate::btree) fn read_ahead(&self, span: FileSpan, context: ReadContext<'_>) -> Result<(), Error> {
+        if self.is_in_file(span.range()) {
+            self.populate(span.range());
         }
-        self.value(Value::Run(RunRef::File(run)), Trust::Unexpired, context)?;
+        self.value(Value::Span(SpanRef::File(span)), Trust::Unexpired, context)?;
         Ok(())
     }
 }

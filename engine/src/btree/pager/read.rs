@@ -1,4 +1,4 @@
-//! Following a reference to a page or a run, and copying one.
+//! Following a reference to a page or a span, and copying one.
 //!
 //! Bytes in the arena need no check. Bytes of the file are verified first, unless the caller's [`Trust`] accepts an
 //! earlier verification.
@@ -19,8 +19,8 @@ use base::mutants::fault;
 use super::Pager;
 use super::verify::ExpectedFilePage;
 use crate::btree::cache::read_mode::{OnMiss, ReadContext};
-use crate::btree::page::run::{self, RUN_HEADER_BYTES};
-use crate::btree::page::{Checksum, ExpectedPage, FileRun, Page, PageRef, RunRef, Value, edit, patches};
+use crate::btree::page::span::{self, SPAN_HEADER_BYTES};
+use crate::btree::page::{Checksum, ExpectedPage, FileSpan, Page, PageRef, SpanRef, Value, edit, patches};
 use crate::btree::verified::Trust;
 use crate::error::Error;
 use crate::limits::{MAX_VALUE_BYTES, PAGE_BYTES};
@@ -84,7 +84,7 @@ impl Pager {
         expected.shape.level > 0 && may_wait && self.verified.was_verified(expected.page)
     }
 
-    /// Whether the page or run lies within the file and is already verified.
+    /// Whether the page or span lies within the file and is already verified.
     #[inline]
     fn is_verified_in_file(&self, range: PageRange, trust: Trust) -> bool {
         self.is_in_file(range) && self.is_verified(range.first, trust)
@@ -121,26 +121,26 @@ impl Pager {
         }
     }
 
-    /// Like [`Pager::copy_page`], for all pages of a run.
-    pub(in crate::btree) fn copy_run(
+    /// Like [`Pager::copy_page`], for all pages of a span.
+    pub(in crate::btree) fn copy_span(
         &self,
-        run: RunRef,
+        span: SpanRef,
         into: &mut [u8],
         context: ReadContext<'_>,
     ) -> Result<(), Error> {
-        match run {
-            RunRef::Arena(run) => {
-                into.copy_from_slice(self.arena_run(run));
+        match span {
+            SpanRef::Arena(span) => {
+                into.copy_from_slice(self.arena_span(span));
                 Ok(())
             }
-            RunRef::File(run) => {
-                self.check_cached(run.range(), context)?;
-                into.copy_from_slice(self.mapped(run.range())?);
+            SpanRef::File(span) => {
+                self.check_cached(span.range(), context)?;
+                into.copy_from_slice(self.mapped(span.range())?);
                 fault!(
                     EngineFault::CopyUnverified,
-                    return self.file_run(run, Trust::Unexpired, context).map(drop)
+                    return self.file_span(span, Trust::Unexpired, context).map(drop)
                 );
-                self.verify_mapped_run(into, run)
+                self.verify_mapped_span(into, span)
             }
         }
     }
@@ -153,69 +153,71 @@ impl Pager {
     ) -> Result<&'a [u8], Error> {
         match value {
             Value::Inline(bytes) => Ok(bytes),
-            Value::Run(run) => self.run_value(run, trust, context),
+            Value::Span(span) => self.span_value(span, trust, context),
         }
     }
 
-    fn run_value(&self, run: RunRef, trust: Trust, context: ReadContext<'_>) -> Result<&[u8], Error> {
-        self.check_len(run)?;
-        let pages = match run {
-            RunRef::Arena(run) => self.arena_run(run),
-            RunRef::File(run) => self.file_run(run, trust, context)?,
+    fn span_value(&self, span: SpanRef, trust: Trust, context: ReadContext<'_>) -> Result<&[u8], Error> {
+        self.check_len(span)?;
+        let pages = match span {
+            SpanRef::Arena(span) => self.arena_span(span),
+            SpanRef::File(span) => self.file_span(span, trust, context)?,
         };
-        Ok(&pages[RUN_HEADER_BYTES..RUN_HEADER_BYTES + run.len()])
+        Ok(&pages[SPAN_HEADER_BYTES..SPAN_HEADER_BYTES + span.len()])
     }
 
-    /// All pages of a run in the file.
+    /// All pages of a span in the file.
     #[inline]
-    fn file_run(&self, run: FileRun, trust: Trust, context: ReadContext<'_>) -> Result<&[u8], Error> {
-        let bytes = self.mapped(run.range())?;
-        // Reading the header could wait for the device, so that is done only for a verified run.
-        let is_usable = self.is_verified(run.first, trust)
-            && Checksum::stored_in(bytes) == run.checksum
-            && run::value_len(bytes) == run.len;
+    fn file_span(&self, span: FileSpan, trust: Trust, context: ReadContext<'_>) -> Result<&[u8], Error> {
+        let bytes = self.mapped(span.range())?;
+        // Reading the header could wait for the device, so that is done only for a verified span.
+        let is_usable = self.is_verified(span.first, trust)
+            && Checksum::stored_in(bytes) == span.checksum
+            && span::value_len(bytes) == span.len;
         if !is_usable {
-            self.check_cached(run.range(), context)?;
-            self.count_if_repeated(run.range(), context.mode);
-            self.verify_mapped_run(bytes, run)?;
+            self.check_cached(span.range(), context)?;
+            self.count_if_repeated(span.range(), context.mode);
+            self.verify_mapped_span(bytes, span)?;
         }
         Ok(bytes)
     }
 
-    /// Part of a run that is already verified, without touching the rest. That is safe, because a page is overwritten
+    /// Part of a span that is already verified, without touching the rest. That is safe, because a page is overwritten
     /// only when nothing refers to it, and must then be verified again. After `None`, call [`Pager::value`].
     #[inline(always)]
-    pub(crate) fn verified_part(&self, run: RunRef, part: Range<usize>, trust: Trust) -> Option<&[u8]> {
-        if part.start > part.end || part.end > run.len() || run.len() > MAX_VALUE_BYTES {
+    pub(crate) fn verified_part(&self, span: SpanRef, part: Range<usize>, trust: Trust) -> Option<&[u8]> {
+        if part.start > part.end || part.end > span.len() || span.len() > MAX_VALUE_BYTES {
             return None;
         }
-        let start = RUN_HEADER_BYTES + part.start;
-        let end = RUN_HEADER_BYTES + part.end;
-        match run {
-            RunRef::Arena(run) => self.arena_run(run).get(start..end),
-            RunRef::File(run) if self.is_verified_in_file(run.range(), trust) => {
-                Some(self.map.bytes(run.first.offset() + start as u64, end - start))
+        let start = SPAN_HEADER_BYTES + part.start;
+        let end = SPAN_HEADER_BYTES + part.end;
+        match span {
+            SpanRef::Arena(span) => self.arena_span(span).get(start..end),
+            SpanRef::File(span) if self.is_verified_in_file(span.range(), trust) => {
+                Some(self.map.bytes(span.first.offset() + start as u64, end - start))
             }
-            RunRef::File(_) => None,
+            SpanRef::File(_) => None,
         }
     }
 
-    /// Rejects a run that is longer than any value can be.
-    pub(in crate::btree) fn check_len(&self, run: RunRef) -> Result<(), Error> {
-        if run.len() > MAX_VALUE_BYTES {
-            return Err(self.corrupt(FilePage(run.stored_number()), format!("value of {} bytes", run.len())));
+    /// Rejects a span that is longer than any value can be.
+    pub(in crate::btree) fn check_len(&self, span: SpanRef) -> Result<(), Error> {
+        if span.len() > MAX_VALUE_BYTES {
+            return Err(
+                self.corrupt(FilePage(span.stored_number()), format!("value of {} bytes", span.len()))
+            );
         }
         Ok(())
     }
 
-    /// The generation in which a run was written. This does not verify the run.
-    pub(in crate::btree) fn run_generation(&self, run: FileRun) -> Result<u64, Error> {
-        Ok(run::generation(self.mapped(run.range())?))
+    /// The generation in which a span was written. This does not verify the span.
+    pub(in crate::btree) fn span_generation(&self, span: FileSpan) -> Result<u64, Error> {
+        Ok(span::generation(self.mapped(span.range())?))
     }
 }
 
 /// The offset in its first page at which a value begins.
-pub(crate) const VALUE_OFFSET: usize = RUN_HEADER_BYTES;
+pub(crate) const VALUE_OFFSET: usize = SPAN_HEADER_BYTES;
 
 /// The checksum of one page of a value.
 pub(crate) type PageChecksum = [u8; 4];
@@ -247,16 +249,16 @@ impl Pager {
         trust: Trust,
         context: ReadContext<'_>,
     ) -> Result<Option<&'a [u8]>, Error> {
-        let Value::Run(RunRef::File(run)) = value else {
+        let Value::Span(SpanRef::File(span)) = value else {
             return Ok(self.value(value, trust, context)?.get(part));
         };
-        let bytes = &self.mapped(run.range())?[VALUE_OFFSET..VALUE_OFFSET + value.len()];
+        let bytes = &self.mapped(span.range())?[VALUE_OFFSET..VALUE_OFFSET + value.len()];
         let pages = pages_with(&part);
         if part.end > bytes.len() || pages.end > checksums.len() {
             return Ok(None);
         }
-        if let Some(first) = pages.clone().find(|page| !self.is_verified(run.first + *page as u32, trust)) {
-            self.verify_pages(run, bytes, first..pages.end, checksums, context)?;
+        if let Some(first) = pages.clone().find(|page| !self.is_verified(span.first + *page as u32, trust)) {
+            self.verify_pages(span, bytes, first..pages.end, checksums, context)?;
         }
         Ok(bytes.get(part))
     }
@@ -264,15 +266,15 @@ impl Pager {
     #[inline(never)]
     fn verify_pages(
         &self,
-        run: FileRun,
+        span: FileSpan,
         value: &[u8],
         pages: Range<usize>,
         checksums: &[PageChecksum],
         context: ReadContext<'_>,
     ) -> Result<(), Error> {
-        self.check_cached(PageRange::new(run.first + pages.start as u32, pages.len() as u32), context)?;
+        self.check_cached(PageRange::new(span.first + pages.start as u32, pages.len() as u32), context)?;
         for index in pages {
-            let page = run.first + index as u32;
+            let page = span.first + index as u32;
             self.count_if_repeated(PageRange::single(page), context.mode);
             self.record_verification(page, || {
                 #[cfg(any(test, feature = "testing"))]
@@ -288,9 +290,9 @@ impl Pager {
 
     /// Starts to read these pages of a value. A single one is left to its reader.
     pub(crate) fn read_pages_ahead(&self, value: Value<'_>, pages: Range<usize>, context: ReadContext<'_>) {
-        let Value::Run(RunRef::File(run)) = value else { return };
+        let Value::Span(SpanRef::File(span)) = value else { return };
         if context.mode.may_wait() && pages.len() > 1 {
-            let range = PageRange::new(run.first + pages.start as u32, pages.len() as u32);
+            let range = PageRange::new(span.first + pages.start as u32, pages.len() as u32);
             self.start_read_if_missing(range, context.mode);
         }
     }

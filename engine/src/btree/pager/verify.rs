@@ -9,7 +9,7 @@ use base::mutants::fault;
 use super::Pager;
 use super::read::{VALUE_OFFSET, pages_with};
 use crate::btree::cache::read_mode::{ReadContext, ReadMode};
-use crate::btree::page::{Checksum, FileRun, Page, Shape, run, validate};
+use crate::btree::page::{Checksum, FileSpan, Page, Shape, span, validate};
 use crate::btree::verified::Trust;
 use crate::error::Error;
 use crate::mmap::{CacheChecks, FilePage, PageBytes, PageRange};
@@ -83,7 +83,7 @@ impl Pager {
         self.verified.accepts(page, trust) && !self.is_poisoned.load(Ordering::Relaxed)
     }
 
-    /// Call it before a read verifies a page or a run.
+    /// Call it before a read verifies a page or a span.
     #[inline(never)]
     pub(super) fn count_if_repeated(&self, range: PageRange, mode: ReadMode) {
         if mode.verifies_again && self.verified.accepts(range.first, Trust::Unexpired) {
@@ -91,8 +91,8 @@ impl Pager {
         }
     }
 
-    /// Whether a reader had better verify only the part of a run that it needs, and record nothing. That is so if it
-    /// would verify the run again next time, or if the run is probably not cached. A member's loops need the record.
+    /// Whether a reader had better verify only the part of a span that it needs, and record nothing. That is so if it
+    /// would verify the span again next time, or if the span is probably not cached. A member's loops need the record.
     #[inline]
     pub(crate) fn prefers_part(&self, trust: Trust, mode: ReadMode) -> bool {
         let expires = trust != Trust::Unexpired;
@@ -104,28 +104,28 @@ impl Pager {
         is_cheaper && self.map.cache.checks != CacheChecks::Always
     }
 
-    /// Part of a run's value, if it has this checksum. It reads no other page of the run.
+    /// Part of a span's value, if it has this checksum. It reads no other page of the span.
     #[inline(never)]
     pub(crate) fn part_with_checksum(
         &self,
-        run: FileRun,
+        span: FileSpan,
         part: Range<usize>,
         checksum: u32,
         context: ReadContext<'_>,
     ) -> Result<Option<&[u8]>, Error> {
-        let pages = self.mapped(run.range())?;
-        let value = pages.get(VALUE_OFFSET..VALUE_OFFSET + run.len as usize);
+        let pages = self.mapped(span.range())?;
+        let value = pages.get(VALUE_OFFSET..VALUE_OFFSET + span.len as usize);
         let Some(bytes) = value.and_then(|value| value.get(part.clone())).filter(|it| !it.is_empty()) else {
             return Ok(None);
         };
         let indexes = pages_with(&part);
-        let range = PageRange::new(run.first + indexes.start as u32, indexes.len() as u32);
+        let range = PageRange::new(span.first + indexes.start as u32, indexes.len() as u32);
         self.check_cached(range, context)?;
         if context.mode.verifies_again {
             REPEATED_BYTES.set(REPEATED_BYTES.get() + bytes.len() as u64);
         }
         #[cfg(any(test, feature = "testing"))]
-        crate::page_counts::on_run(range.first.0, self.mapped(range)?);
+        crate::page_counts::on_span(range.first.0, self.mapped(range)?);
         Ok((crc32fast::hash(bytes) == checksum).then_some(bytes))
     }
 
@@ -147,12 +147,12 @@ impl Pager {
         })
     }
 
-    /// Verifies a run in the map or a copy of it, and records the result.
+    /// Verifies a span in the map or a copy of it, and records the result.
     #[inline(never)]
-    pub(super) fn verify_mapped_run(&self, bytes: &[u8], run: FileRun) -> Result<(), Error> {
+    pub(super) fn verify_mapped_span(&self, bytes: &[u8], span: FileSpan) -> Result<(), Error> {
         #[cfg(any(test, feature = "testing"))]
-        crate::page_counts::on_run(run.first.0, bytes);
-        self.record_verification(run.first, || self.verify_run(bytes, run))
+        crate::page_counts::on_span(span.first.0, bytes);
+        self.record_verification(span.first, || self.verify_span(bytes, span))
     }
 
     pub(super) fn record_verification(
@@ -207,20 +207,20 @@ impl Pager {
         Ok(page)
     }
 
-    pub(in crate::btree) fn verify_run(&self, bytes: &[u8], run: FileRun) -> Result<(), Error> {
-        self.compare_with_reference(run.first, bytes, run.checksum)?;
-        // The checksum covers the whole run, so the corrupt page is unknown.
-        self.verify_checksum(run.first, bytes).map_err(|error| match error {
+    pub(in crate::btree) fn verify_span(&self, bytes: &[u8], span: FileSpan) -> Result<(), Error> {
+        self.compare_with_reference(span.first, bytes, span.checksum)?;
+        // The checksum covers the whole span, so the corrupt page is unknown.
+        self.verify_checksum(span.first, bytes).map_err(|error| match error {
             Error::Damaged { reason, .. } => {
-                let pages = run.range().pages;
-                self.corrupt(run.first, format!("value in {pages} pages from here on: {reason}"))
+                let pages = span.range().pages;
+                self.corrupt(span.first, format!("value in {pages} pages from here on: {reason}"))
             }
             other => other,
         })?;
-        let len = run::value_len(bytes);
-        if len != run.len {
-            let reason = format!("run of {len} bytes where {} were expected", run.len);
-            return Err(self.corrupt(run.first, reason));
+        let len = span::value_len(bytes);
+        if len != span.len {
+            let reason = format!("span of {len} bytes where {} were expected", span.len);
+            return Err(self.corrupt(span.first, reason));
         }
         Ok(())
     }
@@ -237,7 +237,7 @@ impl Pager {
         Ok(bytes.first_chunk().expect("the slice is one page long"))
     }
 
-    /// Records that this process has just written a leaf, branch or run. Its next reader verifies only its checksum.
+    /// Records that this process has just written a leaf, branch or span. Its next reader verifies only its checksum.
     pub(in crate::btree) fn note_written(&self, range: PageRange) {
         self.verified.mark_as_written(range.first);
         self.evict_later_if_moved(range);
@@ -254,7 +254,7 @@ impl Pager {
         Ok(())
     }
 
-    /// Compares the checksum that a page or run stores with that of its bytes.
+    /// Compares the checksum that a page or span stores with that of its bytes.
     fn verify_checksum(&self, page: FilePage, bytes: &[u8]) -> Result<(), Error> {
         #[cfg(any(test, feature = "testing"))]
         crate::page_counts::on_verification(page.0, bytes);

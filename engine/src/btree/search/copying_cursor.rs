@@ -1,6 +1,6 @@
 //! A cursor for callers that copy, send or hash what they read.
 //!
-//! It copies each page and run out of the file and verifies the copy. So its results are correct however long the
+//! It copies each page and span out of the file and verifies the copy. So its results are correct however long the
 //! caller takes between two steps, and whatever happens to the file meanwhile.
 
 use super::cursor::Direction;
@@ -8,8 +8,8 @@ use super::read::BucketView;
 use crate::btree::Weight;
 use crate::btree::cache::page_cache::ScanReadAhead;
 use crate::btree::cache::scan_pages::DirectReader;
-use crate::btree::page::run::{self, RUN_HEADER_BYTES};
-use crate::btree::page::{ExpectedPage, Page, RunRef, Value};
+use crate::btree::page::span::{self, SPAN_HEADER_BYTES};
+use crate::btree::page::{ExpectedPage, Page, SpanRef, Value};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
@@ -23,11 +23,11 @@ pub(crate) struct CopyingCursor<'t> {
     /// The path from the root to a leaf; empty if unpositioned.
     frames: Vec<Frame>,
     key: Vec<u8>,
-    /// The run of the current entry, once [`CopyingCursor::load`] has copied it.
-    run: Vec<u8>,
-    /// The read-ahead for the children of branches, and for the runs of leaves.
+    /// The span of the current entry, once [`CopyingCursor::load`] has copied it.
+    span: Vec<u8>,
+    /// The read-ahead for the children of branches, and for the spans of leaves.
     children: ScanReadAhead,
-    runs: ScanReadAhead,
+    spans: ScanReadAhead,
     copied_bytes: u64,
     direct: DirectReader,
 }
@@ -50,9 +50,9 @@ impl<'t> CopyingCursor<'t> {
             bucket,
             frames: Vec::new(),
             key: Vec::new(),
-            run: Vec::new(),
+            span: Vec::new(),
             children: ScanReadAhead::default(),
-            runs: ScanReadAhead::default(),
+            spans: ScanReadAhead::default(),
             copied_bytes: 0,
             direct: DirectReader::default(),
         }
@@ -69,7 +69,7 @@ impl<'t> CopyingCursor<'t> {
 
     /// Moves to the next key. After the last key the cursor becomes unpositioned and stays so.
     pub(crate) fn next(&mut self) -> Result<bool, Error> {
-        base::threads::pace_item(self.run.len());
+        base::threads::pace_item(self.span.len());
         if let Some(leaf) = self.frames.last_mut() {
             leaf.index += 1;
         }
@@ -95,29 +95,29 @@ impl<'t> CopyingCursor<'t> {
     pub(crate) fn load(&mut self) -> Result<(), Error> {
         let Some(leaf) = self.frames.last() else { return Ok(()) };
         let page = leaf.page();
-        let Some(run) = page.run(leaf.index) else { return Ok(()) };
+        let Some(span) = page.span(leaf.index) else { return Ok(()) };
         let BucketView { pager, context, .. } = self.bucket;
-        pager.check_len(run)?;
-        self.copied_bytes += run.len() as u64;
+        pager.check_len(span)?;
+        self.copied_bytes += span.len() as u64;
 
         let reads_directly = self.copied_bytes > LONG_SCAN_BYTES
             && !self.direct.has_failed()
             && context.mode.may_wait()
             && pager.reads_directly();
-        self.runs.stops_at_direct_reads = reads_directly;
+        self.spans.stops_at_direct_reads = reads_directly;
         if reads_directly
-            && let RunRef::File(run) = run
+            && let SpanRef::File(span) = span
             && let following = page.file_ranges_from(leaf.index + 1)
-            && let Some(bytes) = self.direct.read(pager, run.range(), run.checksum, following)
-            && run::value_len(bytes) == run.len
+            && let Some(bytes) = self.direct.read(pager, span.range(), span.checksum, following)
+            && span::value_len(bytes) == span.len
         {
-            bytes.clone_into(&mut self.run);
+            bytes.clone_into(&mut self.span);
             return Ok(());
         }
 
-        self.runs.step(&self.bucket, page, leaf.index, Direction::Forward);
-        self.run.resize(run.pages() as usize * PAGE_BYTES, 0);
-        if let Err(error) = pager.copy_run(run, &mut self.run, context) {
+        self.spans.step(&self.bucket, page, leaf.index, Direction::Forward);
+        self.span.resize(span.pages() as usize * PAGE_BYTES, 0);
+        if let Err(error) = pager.copy_span(span, &mut self.span, context) {
             self.frames.clear();
             return Err(error);
         }
@@ -128,7 +128,7 @@ impl<'t> CopyingCursor<'t> {
     pub(crate) fn value(&self) -> &[u8] {
         match self.frames.last().map(|leaf| leaf.page().value(leaf.index)) {
             Some(Value::Inline(bytes)) => bytes,
-            Some(Value::Run(run)) => &self.run[RUN_HEADER_BYTES..][..run.len()],
+            Some(Value::Span(span)) => &self.span[SPAN_HEADER_BYTES..][..span.len()],
             None => &[],
         }
     }
@@ -156,7 +156,7 @@ impl<'t> CopyingCursor<'t> {
     /// Moves on to the next leaf if the position is at the end of one, and builds the key.
     fn load_current(&mut self) -> Result<bool, Error> {
         self.key.clear();
-        self.run.clear();
+        self.span.clear();
         while let Some(frame) = self.frames.last() {
             let page = frame.page();
             if frame.index == page.len() {

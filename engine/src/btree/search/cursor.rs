@@ -23,9 +23,9 @@ pub(crate) struct Cursor<'t> {
     builds_keys: bool,
     /// Steps taken within the current leaf.
     steps: u32,
-    /// The read-ahead for the children of branches, and for the runs of leaves.
+    /// The read-ahead for the children of branches, and for the spans of leaves.
     children: ScanReadAhead,
-    runs: ScanReadAhead,
+    spans: ScanReadAhead,
 }
 
 /// This many levels hold about a hundred million short keys.
@@ -72,7 +72,7 @@ impl<'t> Cursor<'t> {
             builds_keys: true,
             steps: 0,
             children: ScanReadAhead::default(),
-            runs: ScanReadAhead::default(),
+            spans: ScanReadAhead::default(),
         }
     }
 
@@ -137,7 +137,7 @@ impl<'t> Cursor<'t> {
     /// Like [`Cursor::value`], for a caller that will read the next values too.
     pub(crate) fn value_in_scan(&mut self) -> Result<&'t [u8], Error> {
         if let Some(leaf) = self.frames.last() {
-            self.runs.step(&self.bucket, leaf.page, leaf.index, Direction::Forward);
+            self.spans.step(&self.bucket, leaf.page, leaf.index, Direction::Forward);
         }
         self.value()
     }

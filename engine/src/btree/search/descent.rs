@@ -194,7 +194,7 @@ impl Tree {
     fn read_value<'t>(&'t self, bucket: Bucket, value: Option<Value<'t>>) -> Result<Option<&'t [u8]>, Error> {
         match value {
             Some(Value::Inline(bytes)) => Ok(Some(bytes)),
-            Some(run @ Value::Run(_)) => self.bucket(bucket).value(run).map(Some),
+            Some(span @ Value::Span(_)) => self.bucket(bucket).value(span).map(Some),
             None => Ok(None),
         }
     }

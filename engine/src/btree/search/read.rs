@@ -3,9 +3,9 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::run_table::{RunTables, ValidRuns};
+use super::span_table::{SpanTables, ValidSpans};
 use crate::btree::cache::read_mode::ReadContext;
-use crate::btree::page::{ExpectedPage, Page, PageRef, Root, Roots, RunRef, Shape, Value};
+use crate::btree::page::{ExpectedPage, Page, PageRef, Root, Roots, Shape, SpanRef, Value};
 use crate::btree::pager::Pager;
 use crate::btree::tail::OpenView;
 use crate::btree::verified::Trust;
@@ -22,7 +22,7 @@ pub(crate) struct View {
     pub(crate) roots: Roots,
     pub(crate) meta: UserMeta,
     pub(crate) open: Option<OpenView>,
-    pub(crate) run_tables: RunTables,
+    pub(crate) span_tables: SpanTables,
     pub(crate) expiry: ViewExpiry,
 }
 
@@ -44,15 +44,15 @@ impl ReadTxn {
         crate::btree::Cursor::new(self.bucket(bucket))
     }
 
-    /// The table of the runs in `revisions`, once readers have built one.
+    /// The table of the spans in `revisions`, once readers have built one.
     #[inline]
-    pub(crate) fn run_table(&self) -> Option<ValidRuns<'_>> {
-        self.view.run_tables.valid_runs()
+    pub(crate) fn span_table(&self) -> Option<ValidSpans<'_>> {
+        self.view.span_tables.valid_spans()
     }
 
-    /// Reports searches in `revisions` that a complete table of runs would have saved. `bucket` is that bucket.
+    /// Reports searches in `revisions` that a complete table of spans would have saved. `bucket` is that bucket.
     pub(crate) fn count_table_misses(&self, misses: usize, bucket: BucketView<'_>) {
-        self.view.run_tables.count_misses(misses, bucket, self.view.epoch);
+        self.view.span_tables.count_misses(misses, bucket, self.view.epoch);
     }
 
     /// Whether both transactions belong to the same tree.
@@ -201,11 +201,11 @@ impl<'t> BucketView<'t> {
         }
     }
 
-    /// The run of `key`, if its value is large.
-    pub(crate) fn run(&self, key: &[u8]) -> Result<Option<RunRef>, Error> {
+    /// The span of `key`, if its value is large.
+    pub(crate) fn span(&self, key: &[u8]) -> Result<Option<SpanRef>, Error> {
         let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
         let Ok(index) = leaf.search(key) else { return Ok(None) };
-        Ok(leaf.run(index))
+        Ok(leaf.span(index))
     }
 
     /// The entry with the greatest key that is not above `key`, in a bucket whose keys are 16-byte numbers.

@@ -2,18 +2,19 @@
 //!
 //! The lowest free pages keep a file short. But with random puts over millions of keys, each put frees one leaf
 //! somewhere in the file, and filling those holes costs one write and one read of the device for every put. So a large
-//! file is written in long free runs, and may keep a part of its pages free for that. Small holes join while they wait.
+//! file is written in long free spans, and may keep a part of its pages free for that. Small holes join while they
+//! wait.
 
 use super::freelist::Freelist;
 use crate::btree::Tree;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{FilePage, PageRange};
 
-/// The free run that is worth a longer file.
-pub(in crate::btree) const LONG_RUN_PAGES: u32 = 16;
-/// The file grows for long runs until this fraction of it is free. Automatic defragmentation starts at a fifth.
+/// The free span that is worth a longer file.
+pub(in crate::btree) const LONG_SPAN_PAGES: u32 = 16;
+/// The file grows for long spans until this fraction of it is free. Automatic defragmentation starts at a fifth.
 const FREE_DIVISOR: u64 = 10;
-/// The shortest file that is written in long runs, and the space that its disk must have besides a tenth of the file.
+/// The shortest file that is written in long spans, and the space that its disk must have besides a tenth of the file.
 const LARGE_FILE_BYTES: u64 = 1 << 30;
 
 /// What the allocation is optimized for.
@@ -32,8 +33,8 @@ impl Tree {
 }
 
 pub(in crate::btree) struct Allocator {
-    /// The length of the runs to look for. At 1, every allocation takes the lowest pages.
-    run_pages: u32,
+    /// The length of the spans to look for. At 1, every allocation takes the lowest pages.
+    span_pages: u32,
     /// The page after the last allocation.
     next: FilePage,
 }
@@ -46,41 +47,41 @@ impl Allocator {
     ) -> Allocator {
         let file_bytes = freelist.pages() * PAGE_BYTES as u64;
         let is_large_file = file_bytes >= LARGE_FILE_BYTES;
-        // On a nearly full disk, long runs are left to the values that need them.
+        // On a nearly full disk, long spans are left to the values that need them.
         let needed_bytes = LARGE_FILE_BYTES + file_bytes / FREE_DIVISOR;
         let has_disk_space = available_bytes.is_some_and(|bytes| bytes >= needed_bytes);
-        let uses_long_runs = preference == Preference::FewWrites && is_large_file && has_disk_space;
-        Allocator { run_pages: if uses_long_runs { LONG_RUN_PAGES } else { 1 }, next: FilePage(0) }
+        let uses_long_spans = preference == Preference::FewWrites && is_large_file && has_disk_space;
+        Allocator { span_pages: if uses_long_spans { LONG_SPAN_PAGES } else { 1 }, next: FilePage(0) }
     }
 
-    /// Whether the file should grow by a long run before `pages` pages are allocated.
+    /// Whether the file should grow by a long span before `pages` pages are allocated.
     pub(in crate::btree) fn wants_growth(&self, freelist: &mut Freelist, pages: u32) -> bool {
-        self.run_pages == LONG_RUN_PAGES
+        self.span_pages == LONG_SPAN_PAGES
             && freelist.free_pages() < freelist.pages() / FREE_DIVISOR
             && self.find(freelist, pages).is_none()
     }
 
-    /// Allocates consecutive pages. `None` if no free run is that long.
+    /// Allocates consecutive pages. `None` if no free span is that long.
     pub(in crate::btree) fn allocate(&mut self, freelist: &mut Freelist, pages: u32) -> Option<FilePage> {
-        while self.run_pages > 1 {
+        while self.span_pages > 1 {
             if let Some(first) = self.find(freelist, pages) {
                 freelist.take(PageRange::new(first, pages));
                 self.next = first + pages;
                 return Some(first);
             }
-            if pages >= self.run_pages {
+            if pages >= self.span_pages {
                 return None;
             }
-            // No run of this length is left, so the rest of the write uses shorter ones.
-            self.run_pages /= 2;
+            // No span of this length is left, so the rest of the write uses shorter ones.
+            self.span_pages /= 2;
         }
         freelist.alloc(pages)
     }
 
-    /// The pages that follow the last allocation if they are free, and else the start of the next run.
+    /// The pages that follow the last allocation if they are free, and else the start of the next span.
     fn find(&self, freelist: &mut Freelist, pages: u32) -> Option<FilePage> {
         let can_continue = PageRange::new(self.next, pages).iter().all(|page| freelist.is_free(page));
-        if can_continue { Some(self.next) } else { freelist.lowest_run(pages.max(self.run_pages)) }
+        if can_continue { Some(self.next) } else { freelist.lowest_span(pages.max(self.span_pages)) }
     }
 }
 
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_file_is_written_in_long_runs() {
+    fn a_large_file_is_written_in_long_spans() {
         let (writes, pages) = rewrite_leaves(Preference::FewWrites, u64::MAX);
         assert!(writes <= CHANGED / 16 + 1 && pages <= FILE_PAGES / 9 * 10 + 256, "{writes}, {pages}");
     }

@@ -148,13 +148,13 @@ impl Growth {
 pub(in crate::btree) struct NeededPages {
     pub(in crate::btree) dirty: u64,
     pub(in crate::btree) reserve: u64,
-    /// See [`Tree::key_run_pages`].
-    pub(in crate::btree) key_run: u64,
+    /// See [`Tree::key_span_pages`].
+    pub(in crate::btree) key_span: u64,
     /// It replaces the reserve if it is larger, because more pages will be dirty when the next checkpoint starts.
     pub(in crate::btree) future: u64,
     /// The dirty pages of large values, each of which needs consecutive pages, and the length of the longest.
-    pub(in crate::btree) run_pages: u64,
-    pub(in crate::btree) longest_run: u32,
+    pub(in crate::btree) span_pages: u64,
+    pub(in crate::btree) longest_span: u32,
 }
 
 impl NeededPages {
@@ -183,14 +183,14 @@ impl NeededPages {
         if self.reserve == 0 {
             return Ok(());
         }
-        writer.ensure_consecutive(self.run_pages, self.longest_run.max(1))?;
+        writer.ensure_consecutive(self.span_pages, self.longest_span.max(1))?;
         // Half of the reserve must be usable for extents, which hold the records of deletions.
-        let half = (self.reserve - self.key_run) / 2;
-        writer.ensure_consecutive(self.run_pages + half, half.min(EXTENT_PAGES.into()) as u32)?;
-        if self.key_run == 0 {
+        let half = (self.reserve - self.key_span) / 2;
+        writer.ensure_consecutive(self.span_pages + half, half.min(EXTENT_PAGES.into()) as u32)?;
+        if self.key_span == 0 {
             return Ok(());
         }
-        writer.ensure_run(self.dirty + self.key_run)
+        writer.ensure_span(self.dirty + self.key_span)
     }
 }
 
@@ -230,10 +230,10 @@ impl Tree {
         }
     }
 
-    /// Whether the gaps hold `pages` of further values, of up to `longest_run` pages, beside the dirty pages and the
+    /// Whether the gaps hold `pages` of further values, of up to `longest_span` pages, beside the dirty pages and the
     /// records of deletions. If not, grows the file on this thread, and records a failure. True if the disk does not
     /// report its space.
-    pub(crate) fn secure_gaps(&mut self, pages: u64, longest_run: u64) -> Result<bool, Error> {
+    pub(crate) fn secure_gaps(&mut self, pages: u64, longest_span: u64) -> Result<bool, Error> {
         let Some(available) = self.available_pages().filter(|_| self.reserve_pages() > 0) else {
             return Ok(true);
         };
@@ -242,8 +242,8 @@ impl Tree {
             return Ok(needed <= available);
         }
         let has_gaps = self.make_gaps(needed, (EXTENT_PAGES / 2).into())?
-            && (longest_run <= EXTENT_PAGES.into()
-                || self.make_gaps(self.pages_to_write() + pages, longest_run)?);
+            && (longest_span <= EXTENT_PAGES.into()
+                || self.make_gaps(self.pages_to_write() + pages, longest_span)?);
         if !has_gaps {
             self.pager.growth.set_state(DiskState::Low);
         }
@@ -251,43 +251,44 @@ impl Tree {
     }
 
     /// Grows the file until it has room for `pages` further dirty pages beside the reserve, and for values of
-    /// `longest_run` consecutive pages among them.
-    pub(crate) fn make_room_to_add(&mut self, pages: u64, longest_run: u64) -> Result<Room, Error> {
+    /// `longest_span` consecutive pages among them.
+    pub(crate) fn make_room_to_add(&mut self, pages: u64, longest_span: u64) -> Result<Room, Error> {
         while self.pages.sweep() {}
         let needed = self.allocated_and_dirty_pages() + pages + self.reserve_pages_with(pages);
         if !self.has_room_to_add(pages) && !self.grow_to(needed)? {
             return Ok(Room::Lacking);
         }
         // A disk that does not report its space never counts as ample, so each large value would wait for the freelist.
-        let needs_gaps = longest_run > EXTENT_PAGES.into()
+        let needs_gaps = longest_span > EXTENT_PAGES.into()
             && self.reserve_pages_with(pages) > 0
             && self.available_pages().is_some();
-        let key_run = self.key_run_pages();
-        if (needs_gaps || key_run > 0) && self.pages.file.freelist().is_none() {
+        let key_span = self.key_span_pages();
+        if (needs_gaps || key_span > 0) && self.pages.file.freelist().is_none() {
             return Ok(Room::Unknown);
         }
         let dirty = self.pages_to_write() + pages;
-        let is_found = (!needs_gaps || self.make_gaps(dirty, longest_run)?)
-            && (key_run == 0 || self.make_run(dirty + key_run)?);
+        let is_found = (!needs_gaps || self.make_gaps(dirty, longest_span)?)
+            && (key_span == 0 || self.make_span(dirty + key_span)?);
         Ok(Room::found_if(is_found))
     }
 
-    /// Provides one run of free pages. It is at the end if the file can grow, because pages are allocated from the start.
-    pub(crate) fn make_run(&mut self, pages: u64) -> Result<bool, Error> {
+    /// Provides one span of free pages. It is at the end if the file can grow, because pages are allocated from the
+    /// start.
+    pub(crate) fn make_span(&mut self, pages: u64) -> Result<bool, Error> {
         let Some(freelist) = self.pages.file.freelist() else { return Ok(false) };
         let (end, listed) = (freelist.used_end() + pages, freelist.pages());
         if !self.grow_to(end)? {
-            return Ok(self.has_run(pages));
+            return Ok(self.has_span(pages));
         }
         self.pages.file.lengthen(end.max(listed));
         Ok(true)
     }
 
     /// Single pages may be allocated first and in the same gaps, so these are longer than the values.
-    fn make_gaps(&mut self, pages: u64, longest_run: u64) -> Result<bool, Error> {
-        let gap = pages.clamp(longest_run, 2 * longest_run);
+    fn make_gaps(&mut self, pages: u64, longest_span: u64) -> Result<bool, Error> {
+        let gap = pages.clamp(longest_span, 2 * longest_span);
         let Some(freelist) = self.pages.file.freelist() else { return Ok(false) };
-        let missing = freelist.missing_in_runs(pages, u32::try_from(gap).unwrap_or(u32::MAX));
+        let missing = freelist.missing_in_spans(pages, u32::try_from(gap).unwrap_or(u32::MAX));
         if missing == 0 {
             return Ok(true);
         }
@@ -314,23 +315,24 @@ impl Tree {
         if self.pages.file.freelist().is_none() {
             return Ok(Room::Unknown);
         }
-        self.make_run(self.pages_to_write() + PATH_PAGES + key_pages).map(Room::found_if)
+        self.make_span(self.pages_to_write() + PATH_PAGES + key_pages).map(Room::found_if)
     }
 
-    /// Grows the file until [`Tree::pages_for_deletions`] has `pages`. The records of long keys take `run_pages` of them.
-    pub(crate) fn make_room_to_delete(&mut self, pages: u64, run_pages: u64) -> Result<Room, Error> {
+    /// Grows the file until [`Tree::pages_for_deletions`] has `pages`. The records of long keys take `span_pages` of
+    /// them.
+    pub(crate) fn make_room_to_delete(&mut self, pages: u64, span_pages: u64) -> Result<Room, Error> {
         while self.pages.sweep() {}
-        let key_run = self.key_run_pages();
+        let key_span = self.key_span_pages();
         if pages > self.pages_for_deletions()
-            && !self.grow_to(self.pages_needed_before_deletions() + key_run + pages)?
+            && !self.grow_to(self.pages_needed_before_deletions() + key_span + pages)?
         {
             return Ok(Room::Lacking);
         }
         let needs_gaps = !self.has_room_to_delete(pages) && self.available_pages().is_some();
-        if (needs_gaps || run_pages > 0) && self.pages.file.freelist().is_none() {
+        if (needs_gaps || span_pages > 0) && self.pages.file.freelist().is_none() {
             return Ok(Room::Unknown);
         }
-        if run_pages > 0 && !self.make_run(self.pages_to_write() + run_pages + key_run)? {
+        if span_pages > 0 && !self.make_span(self.pages_to_write() + span_pages + key_span)? {
             return Ok(Room::Lacking);
         }
         // At most half of the pages have records. In the state `Full`, those need no gaps.

@@ -72,10 +72,10 @@ impl Unerased {
         }
     }
 
-    /// Takes the result of [`Tree::next_unerased_runs`] after its write.
-    pub(in crate::btree) fn on_zeroed(&mut self, runs: &[PageRange]) {
-        for run in runs {
-            self.free.take_those_free(*run);
+    /// Takes the result of [`Tree::next_unerased_spans`] after its write.
+    pub(in crate::btree) fn on_zeroed(&mut self, spans: &[PageRange]) {
+        for span in spans {
+            self.free.take_those_free(*span);
         }
     }
 
@@ -131,9 +131,9 @@ impl Tree {
         self.has_unerased_free_pages() || self.pages.file.unerased.pinned.free_pages() > 0
     }
 
-    /// The next runs to overwrite. No background write may be in progress.
-    pub(in crate::btree) fn next_unerased_runs(&mut self) -> Vec<PageRange> {
-        let mut runs: Vec<PageRange> = Vec::new();
+    /// The next spans to overwrite. No background write may be in progress.
+    pub(in crate::btree) fn next_unerased_spans(&mut self) -> Vec<PageRange> {
+        let mut spans: Vec<PageRange> = Vec::new();
         let mut total = 0;
         let mut from = FilePage(0);
         while total < MAX_ZEROED_PAGES
@@ -145,13 +145,13 @@ impl Tree {
                 self.pages.file.unerased.free.take(PageRange::single(page));
                 continue;
             }
-            match runs.last_mut() {
+            match spans.last_mut() {
                 Some(last) if last.first + last.pages == page => last.pages += 1,
-                _ => runs.push(PageRange::single(page)),
+                _ => spans.push(PageRange::single(page)),
             }
             total += 1;
         }
-        runs
+        spans
     }
 
     /// Whether the page is free, or lies in the file beyond the freelist.

@@ -9,8 +9,8 @@ use crate::mmap::{FilePage, PageNumber, PageRange};
 
 /// The bits of a word, each of which stands for one page, or for one word of the level below.
 const FANOUT: usize = u64::BITS as usize;
-/// The longest run, in pages, with its own entry in `runs_from`. It covers 64 KiB extents and similar sizes.
-const MAX_INDEXED_RUN: usize = 32;
+/// The longest span, in pages, with its own entry in `spans_from`. It covers 64 KiB extents and similar sizes.
+const MAX_INDEXED_SPAN: usize = 32;
 
 /// The set of free pages below a bound. It finds the lowest one in a few steps at any size.
 #[derive(Clone, Debug)]
@@ -20,9 +20,9 @@ pub(crate) struct Freelist<N = FilePage> {
     levels: Vec<Vec<u64>>,
     pages: u64,
     free: u64,
-    /// By length: the lowest page at which a free run of that length can start. It ascends, and the last index covers
-    /// longer runs too.
-    runs_from: [usize; MAX_INDEXED_RUN + 1],
+    /// By length: the lowest page at which a free span of that length can start. It ascends, and the last index covers
+    /// longer spans too.
+    spans_from: [usize; MAX_INDEXED_SPAN + 1],
     number: PhantomData<N>,
 }
 
@@ -30,9 +30,9 @@ pub(crate) struct Freelist<N = FilePage> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Search<N> {
     Found(N),
-    /// No run is long enough.
+    /// No span is long enough.
     None,
-    /// The budget ran out at this page. No run below it is long enough.
+    /// The budget ran out at this page. No span below it is long enough.
     OutOfBudget(N),
 }
 
@@ -50,7 +50,7 @@ impl<N: PageNumber> Freelist<N> {
             levels: vec![Vec::new()],
             pages: 0,
             free: 0,
-            runs_from: [0; MAX_INDEXED_RUN + 1],
+            spans_from: [0; MAX_INDEXED_SPAN + 1],
             number: PhantomData,
         };
         freelist.extend(pages);
@@ -141,7 +141,7 @@ impl<N: PageNumber> Freelist<N> {
 
     /// The number of pages up to the highest one that is not free.
     pub(crate) fn used_end(&self) -> u64 {
-        self.run_start(self.bound(), 0) as u64
+        self.span_start(self.bound(), 0) as u64
     }
 }
 
@@ -181,7 +181,7 @@ impl<N: PageNumber> Freelist<N> {
             self.set_bit(page);
         }
         self.free += u64::from(range.pages);
-        self.index_run(range);
+        self.index_span(range);
         Ok(())
     }
 
@@ -214,18 +214,18 @@ impl<N: PageNumber> Freelist<N> {
         }
     }
 
-    /// Updates `runs_from` for the free run that the newly freed pages are part of.
-    fn index_run(&mut self, freed: PageRange<N>) {
-        // Only the pages within the longest indexed length of the freed ones can start a run that is new.
+    /// Updates `spans_from` for the free span that the newly freed pages are part of.
+    fn index_span(&mut self, freed: PageRange<N>) {
+        // Only the pages within the longest indexed length of the freed ones can start a span that is new.
         let freed = freed.indexes();
-        let lowest_start = freed.start.saturating_sub(MAX_INDEXED_RUN);
-        if self.runs_from[MAX_INDEXED_RUN] <= lowest_start {
+        let lowest_start = freed.start.saturating_sub(MAX_INDEXED_SPAN);
+        if self.spans_from[MAX_INDEXED_SPAN] <= lowest_start {
             return;
         }
-        let start = self.run_start(freed.start, lowest_start);
-        let end = self.run_end(freed.end, freed.end + MAX_INDEXED_RUN);
-        let max_len = (end - start).min(MAX_INDEXED_RUN);
-        for from in self.runs_from[..=max_len].iter_mut().rev() {
+        let start = self.span_start(freed.start, lowest_start);
+        let end = self.span_end(freed.end, freed.end + MAX_INDEXED_SPAN);
+        let max_len = (end - start).min(MAX_INDEXED_SPAN);
+        for from in self.spans_from[..=max_len].iter_mut().rev() {
             if *from <= start {
                 break;
             }
@@ -245,7 +245,7 @@ impl<N: PageNumber> Freelist<N> {
             }
         }
         self.free += other.free;
-        self.runs_from = [0; MAX_INDEXED_RUN + 1];
+        self.spans_from = [0; MAX_INDEXED_SPAN + 1];
         Ok(())
     }
 
@@ -280,15 +280,15 @@ impl<N: PageNumber> Freelist<N> {
     /// Allocates the lowest `pages` consecutive free pages.
     #[inline]
     pub(crate) fn alloc(&mut self, pages: u32) -> Option<N> {
-        let first = if pages == 1 { N::from_index(self.next_free(0)?) } else { self.lowest_run(pages)? };
+        let first = if pages == 1 { N::from_index(self.next_free(0)?) } else { self.lowest_span(pages)? };
         self.take(PageRange::new(first, pages));
         Some(first)
     }
 
-    /// The start of the lowest free run that is long enough. It is not allocated.
-    pub(crate) fn lowest_run(&mut self, pages: u32) -> Option<N> {
+    /// The start of the lowest free span that is long enough. It is not allocated.
+    pub(crate) fn lowest_span(&mut self, pages: u32) -> Option<N> {
         let mut unlimited = usize::MAX;
-        let first = match self.search_run(pages, N::from_index(0), &mut unlimited) {
+        let first = match self.search_span(pages, N::from_index(0), &mut unlimited) {
             Search::Found(first) => Some(first),
             Search::None => None,
             Search::OutOfBudget(_) => unreachable!("the budget is unlimited"),
@@ -296,23 +296,23 @@ impl<N: PageNumber> Freelist<N> {
 
         // The next search for this length or more resumes here.
         let searched_to = first.map_or(self.bound(), N::index);
-        for from in self.runs_from.iter_mut().skip(pages as usize) {
+        for from in self.spans_from.iter_mut().skip(pages as usize) {
             *from = searched_to.max(*from);
         }
         first
     }
 
-    /// Finds the lowest free run that is long enough, given that none starts below `from`. Each run examined decrements
-    /// `budget`, and the search stops at zero.
-    pub(crate) fn search_run(&self, pages: u32, from: N, budget: &mut usize) -> Search<N> {
+    /// Finds the lowest free span that is long enough, given that none starts below `from`. Each span examined
+    /// decrements `budget`, and the search stops at zero.
+    pub(crate) fn search_span(&self, pages: u32, from: N, budget: &mut usize) -> Search<N> {
         let wanted = pages as usize;
-        let mut from = from.index().max(self.runs_from[wanted.min(MAX_INDEXED_RUN)]);
+        let mut from = from.index().max(self.spans_from[wanted.min(MAX_INDEXED_SPAN)]);
         while let Some(start) = self.next_free(from) {
             if *budget == 0 {
                 return Search::OutOfBudget(N::from_index(start));
             }
             *budget -= 1;
-            let end = self.run_end(start, start + wanted);
+            let end = self.span_end(start, start + wanted);
             if end - start >= wanted {
                 return Search::Found(N::from_index(start));
             }
@@ -332,31 +332,31 @@ impl<N: PageNumber> Freelist<N> {
         first_set_bit(only_here).map(N::from_index)
     }
 
-    /// The first free run from `from` on, limited to `max_pages` pages.
-    pub(crate) fn first_run(&self, from: N, max_pages: u32) -> Option<PageRange<N>> {
+    /// The first free span from `from` on, limited to `max_pages` pages.
+    pub(crate) fn first_span(&self, from: N, max_pages: u32) -> Option<PageRange<N>> {
         let start = self.next_free(from.index())?;
-        let end = self.run_end(start, start + max_pages as usize);
+        let end = self.span_end(start, start + max_pages as usize);
         Some(PageRange::between(start as u64, end as u64))
     }
 
-    /// All runs of free pages, lowest first.
-    pub(crate) fn runs(&self) -> impl Iterator<Item = PageRange<N>> + '_ {
+    /// All spans of free pages, lowest first.
+    pub(crate) fn spans(&self) -> impl Iterator<Item = PageRange<N>> + '_ {
         let mut end = 0;
         std::iter::from_fn(move || {
             let start = self.next_free(end)?;
-            end = self.run_end(start, self.bound());
+            end = self.span_end(start, self.bound());
             Some(PageRange::between(start as u64, end as u64))
         })
     }
 
-    /// How many of `pages` pages do not fit into the free pages as runs of `run_pages` pages.
-    pub(crate) fn missing_in_runs(&self, pages: u64, run_pages: u32) -> u64 {
+    /// How many of `pages` pages do not fit into the free pages as spans of `span_pages` pages.
+    pub(crate) fn missing_in_spans(&self, pages: u64, span_pages: u32) -> u64 {
         let mut missing = pages;
-        let mut holes = self.runs();
+        let mut holes = self.spans();
         while missing > 0
             && let Some(hole) = holes.next()
         {
-            let usable = hole.pages - hole.pages % run_pages;
+            let usable = hole.pages - hole.pages % span_pages;
             missing = missing.saturating_sub(usable.into());
         }
         missing
@@ -383,8 +383,8 @@ impl<N: PageNumber> Freelist<N> {
         Some(found)
     }
 
-    /// The first page of the free run that ends before `end`, but at least `limit`.
-    fn run_start(&self, end: usize, limit: usize) -> usize {
+    /// The first page of the free span that ends before `end`, but at least `limit`.
+    fn span_start(&self, end: usize, limit: usize) -> usize {
         let mut start = end;
         while start > limit {
             let last = start - 1;
@@ -401,7 +401,7 @@ impl<N: PageNumber> Freelist<N> {
     }
 
     /// The first page from `start` on that is not free, but at most `limit`.
-    fn run_end(&self, start: usize, limit: usize) -> usize {
+    fn span_end(&self, start: usize, limit: usize) -> usize {
         let mut end = start;
         while end < limit {
             let Some(word) = self.levels[0].get(end / FANOUT) else { return end };
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn allocates_the_lowest_page_or_run_that_fits() {
+    fn allocates_the_lowest_page_or_span_that_fits() {
         let mut freelist: Freelist = Freelist::new(100_000);
         freelist.free(range(5, 3));
         freelist.free(range(70, 200));
@@ -436,7 +436,7 @@ mod tests {
         assert_eq!(freelist.alloc(1), Some(FilePage(5)));
         assert_eq!(freelist.alloc(2), Some(FilePage(6)));
         assert_eq!(freelist.alloc(197), Some(FilePage(99_000)));
-        assert_eq!(freelist.runs().collect::<Vec<_>>(), [range(74, 196), range(99_197, 803)]);
+        assert_eq!(freelist.spans().collect::<Vec<_>>(), [range(74, 196), range(99_197, 803)]);
         assert_eq!(freelist.free_pages(), 196 + 803);
     }
 
@@ -444,9 +444,9 @@ mod tests {
     fn small_holes_do_not_count_for_large_values() {
         let mut freelist = Freelist::new(1000);
         (0..100).for_each(|hole| freelist.free(range(hole * 8, 7)));
-        assert_eq!(freelist.missing_in_runs(64, 16), 64);
+        assert_eq!(freelist.missing_in_spans(64, 16), 64);
         freelist.free(range(900, 40));
-        assert_eq!([16, 32, 64].map(|pages| freelist.missing_in_runs(pages, 16)), [0, 0, 32]);
+        assert_eq!([16, 32, 64].map(|pages| freelist.missing_in_spans(pages, 16)), [0, 0, 32]);
     }
 
     #[test]
@@ -457,8 +457,8 @@ mod tests {
         freelist.take(range(5, 2));
     }
 
-    /// Finds the lowest run by brute force.
-    fn lowest_run(model: &std::collections::BTreeSet<u32>, pages: u32) -> Option<u32> {
+    /// Finds the lowest span by brute force.
+    fn lowest_span(model: &std::collections::BTreeSet<u32>, pages: u32) -> Option<u32> {
         model.iter().copied().find(|first| (*first..first + pages).all(|page| model.contains(&page)))
     }
 
@@ -474,7 +474,7 @@ mod tests {
                 10 => {
                     let used_end = used.iter().max().map_or(0, |page| u64::from(*page) + 1);
                     assert_eq!(freelist.used_end(), used_end, "seed {seed} step {step}");
-                    // Truncate rarely, so that the largest runs still find freelist.
+                    // Truncate rarely, so that the largest spans still find freelist.
                     if step % 40 == 0 {
                         let pages = random.random_range(used_end..=freelist.pages());
                         freelist.truncate(pages);
@@ -495,7 +495,7 @@ mod tests {
                 5..7 => {
                     let n = random.random_range(1..90);
                     let first = freelist.alloc(n).map(|page| page.0);
-                    assert_eq!(first, lowest_run(&model, n), "seed {seed} step {step}");
+                    assert_eq!(first, lowest_span(&model, n), "seed {seed} step {step}");
                     if let Some(first) = first {
                         for page in first..first + n {
                             assert!(model.remove(&page), "seed {seed} step {step}");

@@ -16,8 +16,8 @@ use base::threads::Stage;
 
 use crate::btree::cache::page_cache::merge;
 use crate::btree::locked_file::LockedFile;
-use crate::btree::page::run::{self, RUN_HEADER_BYTES};
-use crate::btree::page::{Checksum, FileRun, RunRef, Value, ValueWord};
+use crate::btree::page::span::{self, SPAN_HEADER_BYTES};
+use crate::btree::page::{Checksum, FileSpan, SpanRef, Value, ValueWord};
 use crate::btree::pager::{Pager, new_buffer};
 use crate::btree::search::descent::Descent;
 use crate::btree::{Tree, Weight};
@@ -88,14 +88,14 @@ pub(crate) enum NewValue {
 
 /// A value in lent pages. They return to the tree if it is dropped.
 pub(crate) struct WrittenValue {
-    run: Option<FileRun>,
+    span: Option<FileSpan>,
     lent: Arc<LentPages>,
 }
 
 impl Drop for WrittenValue {
     fn drop(&mut self) {
-        if let Some(run) = self.run {
-            self.lent.lock().returned.push(run.range());
+        if let Some(span) = self.span {
+            self.lent.lock().returned.push(span.range());
         }
     }
 }
@@ -122,13 +122,13 @@ impl ValueWriter {
 
     /// The length that the next value should not exceed, which is at least `min_bytes`.
     pub(crate) fn next_capacity(&mut self, min_bytes: usize) -> usize {
-        let min_pages = run::pages_for(min_bytes);
+        let min_pages = span::pages_for(min_bytes);
         if self.hole.is_none_or(|hole| hole.pages < min_pages.max(MIN_HOLE_PAGES_IF_FRAGMENTED)) {
             self.put_back();
             self.hole = self.lent.take(min_pages);
         }
         let pages = self.hole.map_or(self.max_pages, |hole| hole.pages.min(MAX_VALUE_PAGES));
-        pages.max(min_pages) as usize * PAGE_BYTES - RUN_HEADER_BYTES
+        pages.max(min_pages) as usize * PAGE_BYTES - SPAN_HEADER_BYTES
     }
 
     fn put_back(&mut self) {
@@ -139,7 +139,7 @@ impl ValueWriter {
 
     /// An error poisons the tree. `buffer` is kept between calls.
     pub(crate) fn write(&mut self, value: &[u8], buffer: &mut IoBuffer) -> Result<NewValue, Error> {
-        let pages = run::pages_for(value.len());
+        let pages = span::pages_for(value.len());
         let Some(hole) = self.hole.filter(|hole| hole.pages >= pages && value.len() >= MIN_WRITTEN_BYTES)
         else {
             return Ok(NewValue::InMemory(value.to_vec()));
@@ -148,16 +148,16 @@ impl ValueWriter {
 
         let bytes = buffer.pages(pages as usize)?;
         let len = u32::try_from(value.len()).expect("values are below 64 MiB");
-        let (header, body) = bytes.split_at_mut(RUN_HEADER_BYTES);
-        header.copy_from_slice(&run::new_header(len));
-        run::set_generation(header, self.generation);
+        let (header, body) = bytes.split_at_mut(SPAN_HEADER_BYTES);
+        header.copy_from_slice(&span::new_header(len));
+        span::set_generation(header, self.generation);
         body[..value.len()].copy_from_slice(value);
         body[value.len()..].fill(0);
-        let run = FileRun { first: hole.first, len, checksum: Checksum::of(bytes, hole.first) };
-        run.checksum.store_in(bytes);
+        let span = FileSpan { first: hole.first, len, checksum: Checksum::of(bytes, hole.first) };
+        span.checksum.store_in(bytes);
 
-        let written = WrittenValue { run: Some(run), lent: Arc::clone(&self.lent) };
-        match self.pager.run_write(|| self.write_and_read_back(run, bytes)) {
+        let written = WrittenValue { span: Some(span), lent: Arc::clone(&self.lent) };
+        match self.pager.run_write(|| self.write_and_read_back(span, bytes)) {
             Ok(()) => Ok(NewValue::Written(written)),
             // A file system that copies on write is full. The next background write finds that too.
             Err(error) if error.is_lack_of_space() => Ok(NewValue::InMemory(value.to_vec())),
@@ -165,8 +165,8 @@ impl ValueWriter {
         }
     }
 
-    fn write_and_read_back(&self, run: FileRun, bytes: &mut [u8]) -> Result<(), Error> {
-        let (pager, range) = (&*self.pager, run.range());
+    fn write_and_read_back(&self, span: FileSpan, bytes: &mut [u8]) -> Result<(), Error> {
+        let (pager, range) = (&*self.pager, span.range());
         let file = pager.file().expect("an open tree has a file");
         pager.compare_meta_pages_if_due()?;
         // The verifications of the old contents must not count for the new ones.
@@ -190,10 +190,10 @@ impl ValueWriter {
         let _stage = Stage::ReadBack.enter();
         if loads_cache {
             pager.populate(range);
-            pager.verify_run(pager.mapped(range)?, run)?;
+            pager.verify_span(pager.mapped(range)?, span)?;
         } else {
             pager.read_device(range.first, bytes)?;
-            pager.verify_run(bytes, run)?;
+            pager.verify_span(bytes, span)?;
         }
         Stage::ReadBack.count();
         Ok(())
@@ -201,14 +201,14 @@ impl ValueWriter {
 
     /// Copies a value to `pages`, which must be [`pages_of`] it, and returns the verified copy.
     pub(crate) fn read<'b>(&self, value: Value<'_>, pages: &'b mut [u8]) -> Result<&'b [u8], Error> {
-        let body = RUN_HEADER_BYTES..RUN_HEADER_BYTES + value.len();
+        let body = SPAN_HEADER_BYTES..SPAN_HEADER_BYTES + value.len();
         match value {
             Value::Inline(bytes) => pages[body.clone()].copy_from_slice(bytes),
-            Value::Run(RunRef::File(run)) if self.bypasses_cache => {
-                self.pager.read_device(run.first, pages)?;
-                self.pager.verify_run(pages, run)?;
+            Value::Span(SpanRef::File(span)) if self.bypasses_cache => {
+                self.pager.read_device(span.first, pages)?;
+                self.pager.verify_span(pages, span)?;
             }
-            Value::Run(run) => self.pager.copy_run(run, pages, self.pager.context())?,
+            Value::Span(span) => self.pager.copy_span(span, pages, self.pager.context())?,
         }
         Ok(&pages[body])
     }
@@ -233,7 +233,7 @@ impl Drop for ValueWriter {
 
 /// The pages that [`ValueWriter::read`] needs for a value of `len` bytes.
 pub(crate) fn pages_of(len: usize) -> usize {
-    run::pages_for(len) as usize
+    span::pages_for(len) as usize
 }
 
 /// Memory for direct I/O that grows as needed.
@@ -353,29 +353,29 @@ impl Tree {
             NewValue::Written(written) => written,
         };
         self.check_usable()?;
-        let run = written.run.take().expect("a value is put once");
-        self.pages.adopt_lent(run.range());
-        let word = ValueWord::in_run(Weight::Live);
-        self.put_cell(&Descent::unknown(bucket, key), word, &RunRef::File(run).encode())
+        let span = written.span.take().expect("a value is put once");
+        self.pages.adopt_lent(span.range());
+        let word = ValueWord::in_span(Weight::Live);
+        self.put_cell(&Descent::unknown(bucket, key), word, &SpanRef::File(span).encode())
     }
 
     /// Like [`Tree::delete`], but does not read a large value to learn its generation. It was written in `generation`
     /// or later.
     pub(crate) fn delete_unread(&mut self, bucket: Bucket, key: &[u8], generation: u64) -> Result<(), Error> {
-        self.delete_with(bucket, key, |tree, run| match run {
-            RunRef::File(run) => {
-                tree.pages.retire_file_pages(run.range(), generation);
+        self.delete_with(bucket, key, |tree, span| match span {
+            SpanRef::File(span) => {
+                tree.pages.retire_file_pages(span.range(), generation);
                 Ok(())
             }
-            RunRef::Arena(_) => tree.retire_run(run),
+            SpanRef::Arena(_) => tree.retire_span(span),
         })?;
         Ok(())
     }
 
     /// Notes that a value is about to be deleted, so that it need not stay in the page cache.
     pub(crate) fn evict_later(&self, value: Value<'_>) {
-        if let Value::Run(RunRef::File(run)) = value {
-            self.lent.lock().unwanted.push(run.range());
+        if let Value::Span(SpanRef::File(span)) = value {
+            self.lent.lock().unwanted.push(span.range());
         }
     }
 }

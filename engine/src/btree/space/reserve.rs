@@ -46,11 +46,11 @@ fn min_reserve_for(used: u64) -> u64 {
 }
 
 /// The record of a long key's deletion needs consecutive pages. A compaction keeps the previous such record, which may
-/// lie in the middle of their run.
-const RECORDS_IN_KEY_RUN: u64 = 3;
+/// lie in the middle of their span.
+const RECORDS_IN_KEY_SPAN: u64 = 3;
 
-/// The index of a run and the unused ends of its pages take about this fraction of its entries.
-const RUN_OVERHEAD_DIVISOR: u64 = 8;
+/// The index of a span and the unused ends of its pages take about this fraction of its entries.
+const SPAN_OVERHEAD_DIVISOR: u64 = 8;
 
 /// The reserve of a closed file: a 64th, but at least 2 MiB. It needs no share for changes in flight, because the file
 /// grows again before the first one is accepted.
@@ -115,7 +115,7 @@ impl Tree {
         // Half of the reserve must be usable for extents.
         let for_extents = reserve_for(self.used_pages()).min(self.reserve_pages()) / 2;
         let is_fragmented = match self.pages.file.freelist() {
-            Some(freelist) => freelist.missing_in_runs(for_extents, EXTENT_PAGES) > 0,
+            Some(freelist) => freelist.missing_in_spans(for_extents, EXTENT_PAGES) > 0,
             None => false,
         };
         self.reserve.fragmented_generation = is_fragmented.then_some(self.generation());
@@ -161,22 +161,22 @@ impl Tree {
         let bytes = bytes.saturating_add(self.reserve.copied_key_bytes);
         // The least reserve is already as large as a very small tree.
         let for_extent = self.pages.file.in_use().saturating_sub(2 * PATH_PAGES).min(EXTENT_PAGES.into());
-        bytes.saturating_add(bytes / RUN_OVERHEAD_DIVISOR) / PAGE_BYTES as u64 + for_extent
+        bytes.saturating_add(bytes / SPAN_OVERHEAD_DIVISOR) / PAGE_BYTES as u64 + for_extent
     }
 
     /// The parts of the reserve that neither puts nor the deletions of several keys may use.
     #[inline]
     pub(super) fn dedicated_pages(&self) -> u64 {
-        self.key_run_pages() + self.sweep_pages()
+        self.key_span_pages() + self.sweep_pages()
     }
 
-    /// The part of the reserve that is one run of pages, and that only the deletion of a single long key may use.
+    /// The part of the reserve that is one span of pages, and that only the deletion of a single long key may use.
     #[inline]
-    pub(crate) fn key_run_pages(&self) -> u64 {
+    pub(crate) fn key_span_pages(&self) -> u64 {
         if self.reserve.size == Size::None {
             return 0;
         }
-        RECORDS_IN_KEY_RUN * self.reserve.longest_key_pages.unwrap_or(0)
+        RECORDS_IN_KEY_SPAN * self.reserve.longest_key_pages.unwrap_or(0)
     }
 
     pub(crate) fn reserves_for_any_key(&self) -> bool {
@@ -192,7 +192,7 @@ impl Tree {
         self.reserve.size = Size::None;
     }
 
-    /// The dirty pages. The smallest reserves are no larger than the run of the open value, so with them only its used
+    /// The dirty pages. The smallest reserves are no larger than the span of the open value, so with them only its used
     /// part counts.
     #[inline]
     pub(in crate::btree) fn pages_to_write(&self) -> u64 {
@@ -227,7 +227,7 @@ impl Tree {
 impl Tree {
     /// Whether there may be no consecutive pages for an extent. A replay must know that before the file has failed to
     /// grow.
-    pub(crate) fn is_short_of_runs(&self) -> bool {
+    pub(crate) fn is_short_of_spans(&self) -> bool {
         self.disk_state() == DiskState::Full || self.reserve.fragmented_generation == Some(self.generation())
     }
 
@@ -247,21 +247,21 @@ impl Tree {
         free_at_end < self.consecutive_reserve_pages()
     }
 
-    /// Half of the reserve must be usable for extents, and the run for long keys whole.
+    /// Half of the reserve must be usable for extents, and the span for long keys whole.
     pub(super) fn consecutive_reserve_pages(&self) -> u64 {
-        (self.reserve_pages() + self.key_run_pages()) / 2
+        (self.reserve_pages() + self.key_span_pages()) / 2
     }
 
     /// The pages in gaps that [`Tree::has_room_to_delete`] relies on.
     pub(crate) fn gap_pages_for_deletions(&self) -> u64 {
-        if self.is_short_of_runs() { 0 } else { self.reserve_pages() / 2 }
+        if self.is_short_of_spans() { 0 } else { self.reserve_pages() / 2 }
     }
 
     /// The invariant of the module `space`: the file holds the next checkpoint, and the deletion of any one key.
     pub(crate) fn can_delete_any_key(&self) -> bool {
         let key_pages = self.reserve.longest_key_pages.unwrap_or(0);
-        let has_run = self.pages.file.freelist().is_none() || self.has_run(key_pages);
-        has_run && self.allocated_and_dirty_pages() + key_pages + PATH_PAGES <= self.pager.file_pages()
+        let has_span = self.pages.file.freelist().is_none() || self.has_span(key_pages);
+        has_span && self.allocated_and_dirty_pages() + key_pages + PATH_PAGES <= self.pager.file_pages()
     }
 
     /// Whether the file holds the next checkpoint with a put of less than a page, and then the deletion of its key.
@@ -270,24 +270,25 @@ impl Tree {
     }
 
     /// False while the freelist is borrowed.
-    pub(super) fn has_run(&self, pages: u64) -> bool {
+    pub(super) fn has_span(&self, pages: u64) -> bool {
         let Some(freelist) = self.pages.file.freelist() else { return false };
         // The file may be longer than the freelist.
         self.pager.file_pages() - freelist.used_end() >= pages
-            || freelist.runs().any(|run| u64::from(run.pages) >= pages)
+            || freelist.spans().any(|span| u64::from(span.pages) >= pages)
     }
 
-    /// Whether the free pages hold the dirty pages and `more_pages` twice, in runs of `longest_run` pages.
-    pub(crate) fn fits_twice(&self, more_pages: u64, longest_run: u32) -> bool {
+    /// Whether the free pages hold the dirty pages and `more_pages` twice, in spans of `longest_span` pages.
+    pub(crate) fn fits_twice(&self, more_pages: u64, longest_span: u32) -> bool {
         let Some(freelist) = self.pages.file.freelist() else { return false };
         let pages = 2 * (self.pages_to_write() + more_pages);
-        freelist.missing_in_runs(pages, longest_run) == 0
+        freelist.missing_in_spans(pages, longest_span) == 0
     }
 
-    /// Whether the free pages hold the dirty pages and `more_pages` in runs of `run_pages`. False while they are borrowed.
-    pub(crate) fn fits_in_runs(&self, more_pages: u64, run_pages: u32) -> bool {
+    /// Whether the free pages hold the dirty pages and `more_pages` in spans of `span_pages`. False while they are
+    /// borrowed.
+    pub(crate) fn fits_in_spans(&self, more_pages: u64, span_pages: u32) -> bool {
         let pages = self.pages.dirty() + more_pages;
-        self.pages.file.freelist().is_some_and(|freelist| freelist.missing_in_runs(pages, run_pages) == 0)
+        self.pages.file.freelist().is_some_and(|freelist| freelist.missing_in_spans(pages, span_pages) == 0)
     }
 
     /// Whether the next checkpoint fits with `single_pages` more pages, and with new `values` of these lengths in pages.
@@ -303,7 +304,7 @@ impl Tree {
             return Room::Found;
         }
         let Some(freelist) = self.pages.file.freelist() else { return Room::Unknown };
-        let mut holes: Vec<u64> = freelist.runs().map(|run| run.pages.into()).collect();
+        let mut holes: Vec<u64> = freelist.spans().map(|span| span.pages.into()).collect();
         // The file may be longer than the freelist.
         let unlisted = self.pager.file_pages().saturating_sub(freelist.pages());
         match holes.last_mut() {
@@ -361,19 +362,19 @@ impl Tree {
         if self.reserve_pages() == 0 {
             return u64::MAX;
         }
-        self.pager.file_pages().saturating_sub(self.pages_needed_before_deletions() + self.key_run_pages())
+        self.pager.file_pages().saturating_sub(self.pages_needed_before_deletions() + self.key_span_pages())
     }
 
     /// The length of a file that holds the deletion of one key, whose record takes `key_pages`.
     pub(super) fn pages_needed_to_delete_key(&self, key_pages: u64) -> u64 {
-        let for_record = if key_pages == 0 { self.key_run_pages() } else { key_pages };
+        let for_record = if key_pages == 0 { self.key_span_pages() } else { key_pages };
         self.pages_needed_before_deletions() + for_record + PATH_PAGES
     }
 
     /// Half of the reserve is in gaps that hold an extent, unless the records of deletions take single pages anyway.
     pub(crate) fn has_room_to_delete(&self, pages: u64) -> bool {
         let reserve = self.reserve_pages();
-        let needs_no_further_gaps = reserve == 0 || pages <= reserve / 2 || self.is_short_of_runs();
+        let needs_no_further_gaps = reserve == 0 || pages <= reserve / 2 || self.is_short_of_spans();
         needs_no_further_gaps && pages <= self.pages_for_deletions()
     }
 

@@ -10,7 +10,7 @@ use rand::RngExt;
 use super::{
     Model, assert_intact, change, checkpoint, dump, memory_file, open, plant, random, random_key, user_meta,
 };
-use crate::btree::page::{PageRef, RunRef};
+use crate::btree::page::{PageRef, SpanRef};
 use crate::btree::{ReadTxn, Tree, Weight};
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
@@ -25,8 +25,8 @@ fn in_memory(tree: &Tree, page: PageRef) -> usize {
         if !page.is_leaf() {
             return in_memory(tree, page.child_page(index));
         }
-        match page.run(index) {
-            Some(run @ RunRef::Arena(_)) => run.pages() as usize,
+        match page.span(index) {
+            Some(span @ SpanRef::Arena(_)) => span.pages() as usize,
             _ => 0,
         }
     });

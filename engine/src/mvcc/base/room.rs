@@ -136,7 +136,7 @@ impl Store {
         let longest = (EXTENT_PAGES >> (2 * attempts)).max(1);
         let mut lengths = (0..=longest.ilog2()).map(|halvings| longest >> halvings);
         let pages = pages.min(room / 2) + self.tree.gap_pages_for_deletions();
-        plan.writer.max_pages = lengths.find(|len| self.tree.fits_in_runs(pages, *len)).unwrap_or(1);
+        plan.writer.max_pages = lengths.find(|len| self.tree.fits_in_spans(pages, *len)).unwrap_or(1);
     }
 
     fn wants_space(&self) -> bool {
@@ -377,7 +377,7 @@ impl Store {
         let room = self.tree.room_for_values(single_pages, &values);
         // The disk may have space again, or enough for this step but not for the reserve.
         let pages = self.tree.bytes_to_write() / PAGE_BYTES as u64 + single_pages + value_pages + other_pages;
-        if room == Room::Lacking && !is_recoding && self.tree.make_run(pages)? {
+        if room == Room::Lacking && !is_recoding && self.tree.make_span(pages)? {
             return Ok(self.tree.room_for_values(single_pages, &values));
         }
         Ok(room)

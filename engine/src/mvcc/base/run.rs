@@ -290,8 +290,8 @@ impl<'v> Contents<'v> {
         let value = found.ok_or_else(|| malformed_run(id))?.value();
         let index = index_reader.value(value)?;
         #[cfg(any(test, feature = "testing"))]
-        if let Value::Run(crate::btree::RunRef::File(run)) = value {
-            crate::page_counts::on_base_index(run.first.0);
+        if let Value::Span(crate::btree::SpanRef::File(span)) = value {
+            crate::page_counts::on_base_index(span.first.0);
         }
         Run::parse(id, index).ok_or_else(|| malformed_run(id))
     }

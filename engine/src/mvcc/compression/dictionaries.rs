@@ -12,7 +12,7 @@ use base::mutants::fault;
 
 use super::value::CompressedEvent;
 use super::{MAX_DICTIONARY_BYTES, StoredRecord};
-use crate::btree::{RunRef, Value, Weight};
+use crate::btree::{SpanRef, Value, Weight};
 use crate::error::Error;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::extent::Extent;
@@ -77,8 +77,8 @@ impl<'v> Contents<'v> {
         self.lookup(schema::DICTIONARIES, &key(id, CONTENT))
     }
 
-    pub(super) fn dictionary_run(&self, id: u64) -> Result<Option<RunRef>, Error> {
-        self.bucket(schema::DICTIONARIES).run(&key(id, CONTENT))
+    pub(super) fn dictionary_span(&self, id: u64) -> Result<Option<SpanRef>, Error> {
+        self.bucket(schema::DICTIONARIES).span(&key(id, CONTENT))
     }
 
     /// Reads the dictionary of a compressed record, so that decompressing it does not wait for the device.
@@ -274,8 +274,8 @@ impl<'v> LastDictionary<'v> {
         if self.content.is_none() || self.id != id {
             // The value's checksum detects wrong bytes from the dictionary, so its pages need no new verification.
             let contents = contents.trusting();
-            let content = match contents.cached_dictionary_run(id)? {
-                Some(run) => Some(contents.value(Value::Run(run))?),
+            let content = match contents.cached_dictionary_span(id)? {
+                Some(span) => Some(contents.value(Value::Span(span))?),
                 None => contents.dictionary(id)?,
             };
             *self = LastDictionary { id, content };
@@ -284,36 +284,36 @@ impl<'v> LastDictionary<'v> {
     }
 }
 
-/// The runs of the dictionaries that one view has used. The first dictionary that maps to a slot keeps it.
-pub(super) struct DictionaryRuns([OnceLock<Slot>; CACHED_DICTIONARIES]);
+/// The spans of the dictionaries that one view has used. The first dictionary that maps to a slot keeps it.
+pub(super) struct DictionarySpans([OnceLock<Slot>; CACHED_DICTIONARIES]);
 
 struct Slot {
     id: u64,
     /// `None` if the dictionary is missing, or is stored in its leaf.
-    run: Option<RunRef>,
+    span: Option<SpanRef>,
 }
 
-impl Default for DictionaryRuns {
-    fn default() -> DictionaryRuns {
-        DictionaryRuns([const { OnceLock::new() }; CACHED_DICTIONARIES])
+impl Default for DictionarySpans {
+    fn default() -> DictionarySpans {
+        DictionarySpans([const { OnceLock::new() }; CACHED_DICTIONARIES])
     }
 }
 
 impl Contents<'_> {
     /// `None` if the caller must search for the dictionary.
     #[inline]
-    fn cached_dictionary_run(&self, id: u64) -> Result<Option<RunRef>, Error> {
+    fn cached_dictionary_span(&self, id: u64) -> Result<Option<SpanRef>, Error> {
         // In the writer's state, a dictionary can grow or move.
         if self.trusted_txn().is_none() {
             return Ok(None);
         }
-        let Some(DictionaryRuns(slots)) = self.retained().dictionary_runs() else { return Ok(None) };
+        let Some(DictionarySpans(slots)) = self.retained().dictionary_spans() else { return Ok(None) };
         let slot = &slots[id as usize % CACHED_DICTIONARIES];
         if let Some(slot) = slot.get() {
-            return Ok(slot.run.filter(|_| slot.id == id));
+            return Ok(slot.span.filter(|_| slot.id == id));
         }
-        let run = self.dictionary_run(id)?;
-        slot.get_or_init(|| Slot { id, run });
-        Ok(run)
+        let span = self.dictionary_span(id)?;
+        slot.get_or_init(|| Slot { id, span });
+        Ok(span)
     }
 }

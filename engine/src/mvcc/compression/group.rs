@@ -4,7 +4,7 @@
 //! no longer valid. A replacement is a few ordinary changes of the tree, so a crash keeps all of them or none.
 
 use super::Usage;
-use crate::btree::RunRef;
+use crate::btree::SpanRef;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::layout::extent::{Dropped, Extent, ExtentBuilder, REPACKED};
@@ -99,9 +99,9 @@ impl Store {
         let mut added = pages(more_bytes) + new_pages;
         let mut freed = 0;
         for (first, _) in &group.old {
-            match self.tree.bucket(schema::REVISIONS).run(&first.to_key())? {
-                Some(RunRef::Arena(run)) => added = added.saturating_sub(run.slots().pages.into()),
-                Some(RunRef::File(run)) => freed += u64::from(run.range().pages),
+            match self.tree.bucket(schema::REVISIONS).span(&first.to_key())? {
+                Some(SpanRef::Arena(span)) => added = added.saturating_sub(span.slots().pages.into()),
+                Some(SpanRef::File(span)) => freed += u64::from(span.range().pages),
                 None => {}
             }
         }

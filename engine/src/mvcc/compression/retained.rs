@@ -9,7 +9,7 @@ use std::sync::{Mutex, OnceLock};
 use base::threads::lock;
 use bytes::BytesMut;
 
-use super::dictionaries::DictionaryRuns;
+use super::dictionaries::DictionarySpans;
 use crate::error::Error;
 use crate::mmap::{LINE_BYTES, prefetch_line};
 use crate::mvcc::Revision;
@@ -34,7 +34,7 @@ struct Records {
     allocator: Mutex<Allocator>,
     /// Level `n` has the cells from `2^n` to before `2^(n + 1)`, so no cell ever moves.
     levels: [OnceLock<Box<[RecordCell]>>; 32],
-    dictionary_runs: OnceLock<Box<DictionaryRuns>>,
+    dictionary_spans: OnceLock<Box<DictionarySpans>>,
 }
 
 impl Retained {
@@ -55,7 +55,7 @@ impl Retained {
             return Ok(record);
         }
         if number > UNSHARED_RECORDS {
-            records.dictionary_runs.get_or_init(Box::default);
+            records.dictionary_spans.get_or_init(Box::default);
         }
         record.resize(len, 0);
         decompress(&mut record)?;
@@ -66,8 +66,8 @@ impl Retained {
 
     /// `None` while few records are kept, so that a short-lived view does not allocate this cache.
     #[inline]
-    pub(super) fn dictionary_runs(&self) -> Option<&DictionaryRuns> {
-        Some(self.0.get()?.dictionary_runs.get()?)
+    pub(super) fn dictionary_spans(&self) -> Option<&DictionarySpans> {
+        Some(self.0.get()?.dictionary_spans.get()?)
     }
 
     #[inline]

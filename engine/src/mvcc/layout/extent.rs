@@ -63,8 +63,8 @@ pub(crate) const DIR_ENTRY_BYTES: usize = 8;
 const MAIN_SHIFT: u32 = 32;
 const SUB_SHIFT: u32 = 16;
 
-/// Bytes that the tree puts before a value in a run.
-const RUN_HEADER_BYTES: usize = 16;
+/// Bytes that the tree puts before a value in a span.
+const SPAN_HEADER_BYTES: usize = 16;
 
 /// An extent may be closed if at most this fraction of its bytes stays empty in its last page.
 const MAX_EMPTY_DIVISOR: usize = 100;
@@ -376,15 +376,15 @@ pub(crate) fn header(count: usize, span: u32) -> [u8; EXTENT_HEADER_BYTES] {
     header
 }
 
-/// The bytes that an extent of `count` records with `records` bytes takes in its run of pages.
-pub(crate) fn run_bytes(count: usize, records: usize) -> usize {
-    RUN_HEADER_BYTES + EXTENT_HEADER_BYTES + records + count * DIR_ENTRY_BYTES
+/// The bytes that an extent of `count` records with `records` bytes takes in its span of pages.
+pub(crate) fn span_bytes(count: usize, records: usize) -> usize {
+    SPAN_HEADER_BYTES + EXTENT_HEADER_BYTES + records + count * DIR_ENTRY_BYTES
 }
 
 /// Whether an extent of `count` records and `bytes` bytes is closed before a record of `next` bytes.
 fn closes_before(count: usize, bytes: usize, next: usize) -> bool {
-    let before = run_bytes(count, bytes);
-    let after = run_bytes(count + 1, bytes + next);
+    let before = span_bytes(count, bytes);
+    let after = span_bytes(count + 1, bytes + next);
     if after > EXTENT_MAX_BYTES || count == EXTENT_MAX_RECORDS {
         return true;
     }
@@ -428,8 +428,8 @@ impl Length {
             Length::Short => MAX_EMPTY_DIVISOR_OF_SHORT,
             Length::Shortest => 1,
         };
-        let before = run_bytes(count, bytes);
-        let after = run_bytes(count + 1, bytes + next);
+        let before = span_bytes(count, bytes);
+        let after = span_bytes(count + 1, bytes + next);
         let page_end = before.next_multiple_of(PAGE_BYTES);
         after > page_end && page_end - before <= page_end / max_empty_divisor
     }
@@ -621,7 +621,7 @@ mod tests {
         for _ in 0..50_000 {
             let next = rng.random_range(sizes.clone());
             if count > 0 && closes_before(count, bytes, next) {
-                pages += run_bytes(count, bytes).div_ceil(PAGE_BYTES);
+                pages += span_bytes(count, bytes).div_ceil(PAGE_BYTES);
                 count = 0;
                 bytes = 0;
                 extents += 1;

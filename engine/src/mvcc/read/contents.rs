@@ -339,7 +339,7 @@ impl<'v> Contents<'v> {
     pub(crate) fn value(&self, value: Value<'v>) -> Result<&'v [u8], Error> {
         match value {
             Value::Inline(bytes) => Ok(bytes),
-            Value::Run(_) => self.bucket(schema::KEYS).value(value),
+            Value::Span(_) => self.bucket(schema::KEYS).value(value),
         }
     }
 

@@ -1,6 +1,6 @@
 //! CPU prefetching of records for ranges, which know their next keys before the values are read.
 //!
-//! Reading a record can miss the CPU cache several times: in the lookup of its extent (`btree::search::run_table`), in
+//! Reading a record can miss the CPU cache several times: in the lookup of its extent (`btree::search::span_table`), in
 //! the header and directory of a repacked extent, and in the record itself. A batch of keys takes each of these steps
 //! together, so the misses overlap.
 //!

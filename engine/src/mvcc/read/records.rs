@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use super::contents::{Contents, parse_record};
-use crate::btree::{BucketView, Cursor, Floor, Pager, ReadTxn, RunRef, ValidRuns, Value, Weight};
+use crate::btree::{BucketView, Cursor, Floor, Pager, ReadTxn, SpanRef, ValidSpans, Value, Weight};
 use crate::error::Error;
 use crate::mmap::FilePage;
 use crate::mvcc::Revision;
@@ -69,7 +69,7 @@ pub(crate) struct RecordFinder<'c, 'v> {
     contents: &'c Contents<'v>,
     /// The view that has the table, if a table may be used.
     txn: Option<&'v ReadTxn>,
-    table: Option<ValidRuns<'v>>,
+    table: Option<ValidSpans<'v>>,
     /// The searches that a complete table would have saved.
     misses: Cell<usize>,
     /// The first page of the last extent of which only a record was verified.
@@ -102,7 +102,7 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
     pub(crate) fn new(contents: &'c Contents<'v>) -> Self {
         let bucket = contents.bucket(schema::REVISIONS);
         let txn = contents.trusted_txn();
-        let table = txn.and_then(ReadTxn::run_table);
+        let table = txn.and_then(ReadTxn::span_table);
         RecordFinder { bucket, contents, txn, table, misses: Cell::new(0), partly_verified: Cell::new(None) }
     }
 
@@ -118,36 +118,36 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
     #[inline(always)]
     fn listed(&self, revision: Revision, location: Location) -> Option<Result<Located<'v>, Error>> {
         let found = self.table?.floor(revision.to_number())?;
-        let run = RunRef::File(found.run);
+        let span = SpanRef::File(found.span);
         if found.weight != AS_APPENDED {
-            return Some(Ok(Located::Extent(Revision::from_number(found.key)?, Value::Run(run))));
+            return Some(Ok(Located::Extent(Revision::from_number(found.key)?, Value::Span(span))));
         }
-        self.record_in_extent(run, location).map(|found| found.map(Located::Record)).transpose()
+        self.record_in_extent(span, location).map(|found| found.map(Located::Record)).transpose()
     }
 
     /// `None` if the extent is too short.
     #[inline(always)]
-    fn record_in_extent(&self, run: RunRef, location: Location) -> Result<Option<&'v [u8]>, Error> {
-        match self.bucket.pager.verified_part(run, location.in_extent(), self.bucket.trust) {
+    fn record_in_extent(&self, span: SpanRef, location: Location) -> Result<Option<&'v [u8]>, Error> {
+        match self.bucket.pager.verified_part(span, location.in_extent(), self.bucket.trust) {
             Some(bytes) => Ok(Some(bytes)),
-            None => self.verify_record(run, location),
+            None => self.verify_record(span, location),
         }
     }
 
     /// The head's checksum can spare the rest of the extent. A batch that needs two of its records in a row probably
     /// needs more. And only the extent's own checksum tells whether it is corrupt.
     #[inline(never)]
-    fn verify_record(&self, run: RunRef, location: Location) -> Result<Option<&'v [u8]>, Error> {
+    fn verify_record(&self, span: SpanRef, location: Location) -> Result<Option<&'v [u8]>, Error> {
         let BucketView { pager, trust, context, .. } = self.bucket;
-        if let (RunRef::File(run), Some(checksum)) = (run, location.checksum)
+        if let (SpanRef::File(span), Some(checksum)) = (span, location.checksum)
             && self.txn.is_some()
             && pager.prefers_part(trust, context.mode)
-            && self.partly_verified.replace(Some(run.first)) != Some(run.first)
-            && let Some(bytes) = pager.part_with_checksum(run, location.in_extent(), checksum, context)?
+            && self.partly_verified.replace(Some(span.first)) != Some(span.first)
+            && let Some(bytes) = pager.part_with_checksum(span, location.in_extent(), checksum, context)?
         {
             return Ok(Some(bytes));
         }
-        Ok(self.value(Value::Run(run))?.get(location.in_extent()))
+        Ok(self.value(Value::Span(span))?.get(location.in_extent()))
     }
 
     pub(crate) fn pager(&self) -> &'v Pager {
@@ -184,13 +184,13 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
         }
 
         let found = self.bucket.floor(revision.to_number())?.ok_or_else(|| missing(revision))?;
-        // A table lists only runs in the file.
-        if matches!(found.value(), Value::Run(RunRef::File(_))) {
+        // A table lists only spans in the file.
+        if matches!(found.value(), Value::Span(SpanRef::File(_))) {
             self.misses.set(self.misses.get() + 1);
         }
         if found.weight() == AS_APPENDED {
             let bytes = match found.value() {
-                Value::Run(run) => self.record_in_extent(run, location)?,
+                Value::Span(span) => self.record_in_extent(span, location)?,
                 Value::Inline(extent) => extent.get(location.in_extent()),
             };
             return bytes.map(Located::Record).ok_or_else(outside);

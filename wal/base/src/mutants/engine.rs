@@ -51,7 +51,7 @@ pub enum EngineFault {
     VerificationNeverExpires,
     /// The writer and hashes rely on an earlier verification, as reads do.
     UsesOldVerification,
-    /// The copy of a page or run is not verified if the original was.
+    /// The copy of a page or span is not verified if the original was.
     CopyUnverified,
     /// The directory is not synced after a received snapshot has replaced the database.
     InstallUnsynced,

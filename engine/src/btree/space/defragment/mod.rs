@@ -6,8 +6,8 @@
 //!
 //! 1. *Plan*: the target is the number of pages in use, plus some space for the next changes.
 //! 2. *Move*: a walk over all buckets in key order. It resumes at a key, so changes between two slices are harmless
-//!    (see `swap` for the argument). A page beyond the target is copied to the arena with its ancestors, and a run is
-//!    copied whole. After each 256 MiB a checkpoint is needed. A run that fits no hole stays in place.
+//!    (see `swap` for the argument). A page beyond the target is copied to the arena with its ancestors, and a span is
+//!    copied whole. After each 256 MiB a checkpoint is needed. A span that fits no hole stays in place.
 //! 3. *Drain*: wait until a checkpoint contains the last move and older views are dropped. The wait is bounded: pages
 //!    that a long-lived view refers to stay in the file.
 //! 4. *Truncate*: the free map is shortened to the last page in use. After the next checkpoint one meta page still
@@ -42,7 +42,7 @@ pub enum Defragment {
     /// starts even if nothing has changed. Several may be needed: they free the old pages, and one of them truncates
     /// the file.
     NeedsCheckpoint,
-    /// The file cannot shrink further. Pages of long-lived views, and runs that fit no hole, stay in place.
+    /// The file cannot shrink further. Pages of long-lived views, and spans that fit no hole, stay in place.
     Done,
 }
 
@@ -192,7 +192,7 @@ impl Tree {
     /// Starts a walk that only removes old bytes from the live pages: see `erasure`.
     pub(crate) fn defragment_begin_cleaning(&mut self) {
         let read_ahead = self.defragmentation.begin_walk();
-        // No run lies beyond this target, so no large value is read ahead.
+        // No span lies beyond this target, so no large value is read ahead.
         self.defragmentation.job = Some(Job { target: u64::MAX, read_ahead, ..Job::new(Phase::Clean) });
     }
 
@@ -275,9 +275,9 @@ impl Tree {
 
 /// The slices.
 impl Tree {
-    /// Visits or moves up to `max_pages` pages (plus one run of any length), and examines up to 64 times as many holes.
-    /// After [`Defragment::NeedsCheckpoint`] the caller must publish and complete a checkpoint. That checkpoint starts
-    /// even if nothing has changed.
+    /// Visits or moves up to `max_pages` pages (plus one span of any length), and examines up to 64 times as many
+    /// holes. After [`Defragment::NeedsCheckpoint`] the caller must publish and complete a checkpoint. That checkpoint
+    /// starts even if nothing has changed.
     pub(crate) fn defragment_slice(&mut self, max_pages: usize) -> Result<Defragment, Error> {
         self.check_usable()?;
         let Some(mut job) = self.defragmentation.job.take() else { return Ok(Defragment::Done) };

@@ -2,7 +2,7 @@
 //!
 //! # Holes
 //!
-//! [`HoleFinder`] searches for the *holes*, runs of free pages, into which a defragmentation can move pages.
+//! [`HoleFinder`] searches for the *holes*, spans of free pages, into which a defragmentation can move pages.
 //!
 //! The moves only mark pages as dirty, and a later background write chooses their places. So this is a forecast on a
 //! copy of the freelist, which tells whether a move is worth it.
@@ -12,20 +12,20 @@ use std::collections::BTreeMap;
 use super::{Defragment, Job, Phase};
 use crate::btree::Tree;
 use crate::btree::checkpoint::early_values::Origin;
-use crate::btree::page::{Page, PageRef, RunRef, edit};
+use crate::btree::page::{Page, PageRef, SpanRef, edit};
 use crate::btree::search::read::BucketView;
 use crate::btree::space::freelist::{Freelist, Search};
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, FilePage, PageRange};
 
 /// Pages moved between two checkpoints (256 MiB). The checkpoint frees their old locations. They do not all stay in
-/// memory, because runs are written early.
+/// memory, because spans are written early.
 const MAX_MOVED_PAGES: usize = 65536;
 /// Checkpoints to wait for views that pin pages which would become holes.
 const MAX_PINNED_WAITS: u32 = 16;
 
 enum WalkResult {
-    /// A page or run at this key lies beyond the target, and a hole fits it.
+    /// A page or span at this key lies beyond the target, and a hole fits it.
     Movable(Vec<u8>),
     /// The budget or the read-ahead ran out. The walk resumes at this key.
     Stopped(Vec<u8>),
@@ -83,7 +83,7 @@ impl Tree {
         None
     }
 
-    /// Finds the next page or run to move in the bucket of the job's position.
+    /// Finds the next page or span to move in the bucket of the job's position.
     fn find_movable(&self, job: &mut Job, budget: &mut usize) -> Result<WalkResult, Error> {
         let view = self.bucket(job.position.bucket());
         let Some(root) = view.root.page else { return Ok(WalkResult::End) };
@@ -97,7 +97,7 @@ impl Tree {
         }
     }
 
-    /// Marks the path to `key` dirty, copies the leaf's runs that lie beyond the target, and advances the walk.
+    /// Marks the path to `key` dirty, copies the leaf's spans that lie beyond the target, and advances the walk.
     fn move_at(&mut self, job: &mut Job, key: &[u8], budget: &mut usize) -> Result<(), Error> {
         let bucket = job.position.bucket();
         // Each page of the path may need a hole. Those that are dirty already do not.
@@ -109,10 +109,10 @@ impl Tree {
         job.holes.unreserve(&reserved[copied_from_file..]);
 
         if job.read_ahead.is_none() {
-            self.start_reading_runs(leaf, job.target, *budget);
+            self.start_reading_spans(leaf, job.target, *budget);
         }
         let next_leaf = self.key_after_path();
-        let stopped_at = self.move_runs(job, leaf, *budget)?;
+        let stopped_at = self.move_spans(job, leaf, *budget)?;
 
         let moved = (self.pages.dirty() - dirty_before) as usize;
         job.moved_pages += moved;
@@ -122,36 +122,41 @@ impl Tree {
         Ok(())
     }
 
-    /// Starts reading about `max_pages` pages of the leaf's runs beyond the target, which are about to be copied.
-    fn start_reading_runs(&self, leaf: ArenaSlot, target: u64, max_pages: usize) {
+    /// Starts reading about `max_pages` pages of the leaf's spans beyond the target, which are about to be copied.
+    fn start_reading_spans(&self, leaf: ArenaSlot, target: u64, max_pages: usize) {
         let page = self.arena_page(leaf);
         let mut started = 0;
         for index in 0..page.len() {
             if started > max_pages {
                 break;
             }
-            if let Some(run) = page.file_run(index)
-                && run.range().end() > target
+            if let Some(span) = page.file_span(index)
+                && span.range().end() > target
             {
-                self.pager.start_read(run.range());
-                started += run.range().pages as usize;
+                self.pager.start_read(span.range());
+                started += span.range().pages as usize;
             }
         }
     }
 
-    /// Copies the runs of a private leaf to the arena, if they should move. Returns the key at which it has stopped.
-    fn move_runs(&mut self, job: &mut Job, leaf: ArenaSlot, budget: usize) -> Result<Option<Vec<u8>>, Error> {
+    /// Copies the spans of a private leaf to the arena, if they should move. Returns the key at which it has stopped.
+    fn move_spans(
+        &mut self,
+        job: &mut Job,
+        leaf: ArenaSlot,
+        budget: usize,
+    ) -> Result<Option<Vec<u8>>, Error> {
         let mut copied = 0;
         for index in 0..self.arena_page(leaf).len() {
-            let Some(run) = self.arena_page(leaf).file_run(index) else { continue };
-            let range = run.range();
+            let Some(span) = self.arena_page(leaf).file_span(index) else { continue };
+            let range = span.range();
             let hole = job.holes.hole_for(range, job.target);
             if let Hole::None = hole {
                 continue;
             }
             let key = self.arena_page(leaf).entry(index).key();
             let Hole::At(hole) = hole else { return Ok(Some(key)) };
-            // The first run is copied whatever its length, so that the walk advances.
+            // The first span is copied whatever its length, so that the walk advances.
             let has_copied_enough =
                 copied > 0 && (copied >= budget || job.moved_pages + copied >= MAX_MOVED_PAGES);
             if has_copied_enough || job.awaits_read_ahead(&key) {
@@ -159,9 +164,9 @@ impl Tree {
             }
 
             job.holes.reserve(PageRange::new(hole, range.pages));
-            let copy = self.copy_run(run)?;
-            self.retire_run(RunRef::File(run))?;
-            edit::set_run(self.pages.page_mut(leaf), index, RunRef::Arena(copy));
+            let copy = self.copy_span(span)?;
+            self.retire_span(SpanRef::File(span))?;
+            edit::set_span(self.pages.page_mut(leaf), index, SpanRef::Arena(copy));
             self.early.queue(job.position.bucket(), key, copy, Origin::Other);
             copied += range.pages as usize;
         }
@@ -169,7 +174,7 @@ impl Tree {
     }
 }
 
-/// Finds the next page or run to move in the subtree of `page`. `start` is the key at which the walk enters the
+/// Finds the next page or span to move in the subtree of `page`. `start` is the key at which the walk enters the
 /// subtree, and `from` is that key again if the walk resumes within the subtree. The recursion is as deep as the tree.
 fn find_below<'t>(
     job: &mut Job,
@@ -182,7 +187,7 @@ fn find_below<'t>(
     *budget = budget.saturating_sub(1);
     let first = page.resume_index(from);
     if page.is_leaf() {
-        return Ok(find_run(job, page, first));
+        return Ok(find_span(job, page, first));
     }
 
     for index in first..page.len() {
@@ -210,11 +215,11 @@ fn find_below<'t>(
     Ok(WalkResult::End)
 }
 
-/// Finds the next run to move in a leaf, from the index `first` on.
-fn find_run(job: &mut Job, leaf: Page<'_>, first: usize) -> WalkResult {
+/// Finds the next span to move in a leaf, from the index `first` on.
+fn find_span(job: &mut Job, leaf: Page<'_>, first: usize) -> WalkResult {
     for index in first..leaf.len() {
-        let Some(run) = leaf.file_run(index) else { continue };
-        match job.holes.hole_for(run.range(), job.target) {
+        let Some(span) = leaf.file_span(index) else { continue };
+        match job.holes.hole_for(span.range(), job.target) {
             Hole::None => {}
             Hole::OutOfBudget => return WalkResult::Stopped(leaf.entry(index).key()),
             Hole::At(_) => {
@@ -236,7 +241,7 @@ const HOLES_PER_PAGE: usize = 64;
 #[derive(Clone, Copy)]
 pub(super) enum Hole {
     At(FilePage),
-    /// The page or run stays in place.
+    /// The page or span stays in place.
     None,
     /// The slice has used up its budget of holes.
     OutOfBudget,
@@ -296,7 +301,7 @@ impl HoleFinder {
         }
     }
 
-    /// The hole to move a page or run to: the lowest one that fits. The pages must lie beyond the `target` length of
+    /// The hole to move a page or span to: the lowest one that fits. The pages must lie beyond the `target` length of
     /// the file, and the hole must end within that length or before the pages.
     pub(super) fn hole_for(&mut self, range: PageRange, target: u64) -> Hole {
         if range.end() <= target || range.pages >= self.min_unfit_pages {
@@ -315,7 +320,7 @@ impl HoleFinder {
         let from = self.lowest.range(..=pages).map(|(_, from)| *from).max().unwrap_or(FilePage(0));
         #[cfg(test)]
         let budget_before = self.budget;
-        let result = self.free.search_run(pages, from, &mut self.budget);
+        let result = self.free.search_span(pages, from, &mut self.budget);
         #[cfg(test)]
         {
             self.examined += budget_before - self.budget;

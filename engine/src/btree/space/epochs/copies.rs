@@ -71,9 +71,9 @@ impl Epochs {
         self.copies.previous.record_change(slot, lines);
     }
 
-    /// The bytes of a private run. Do not use it for branches, whose changes must be recorded.
-    pub(crate) fn run_mut(&mut self, slots: SlotRange) -> &mut [u8] {
-        self.slots.arena.run_mut(slots)
+    /// The bytes of a private span. Do not use it for branches, whose changes must be recorded.
+    pub(crate) fn span_mut(&mut self, slots: SlotRange) -> &mut [u8] {
+        self.slots.arena.span_mut(slots)
     }
 
     /// The writer of the arena, for the open value. It records no changes either.
@@ -140,8 +140,8 @@ impl Epochs {
     ) -> Option<&mut ArenaWriter> {
         // The state of a retired slot no longer says which headers the views use.
         assert!(!self.is_retired(slot), "slot {slot} is in the working state");
-        // The readers of a run have a slice of all of it.
-        assert!(!self.slots.state(slot).is_run, "slot {slot} is a page");
+        // The readers of a span have a slice of all of it.
+        assert!(!self.slots.state(slot).is_span, "slot {slot} is a page");
         // The swap would replace the leaf by its copy in the file, which lacks the change.
         let is_in_checkpoint = self.is_in_checkpoint(slot);
         fault!(ShortcutFault::ChangesDuringCheckpoint, let is_in_checkpoint = false);

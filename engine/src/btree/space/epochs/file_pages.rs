@@ -200,7 +200,7 @@ impl FilePages {
         self.freelist.is_some() && !self.deferred.is_empty()
     }
 
-    /// Frees one deferred page or run, and returns its length. `None` if there is none, or the freelist is borrowed.
+    /// Frees one deferred page or span, and returns its length. `None` if there is none, or the freelist is borrowed.
     pub(super) fn free_next_deferred(&mut self) -> Option<u32> {
         if !self.can_free_deferred() {
             return None;
@@ -245,10 +245,10 @@ impl FilePages {
         let freelist = self.freelist.as_mut()?;
         let spare = u32::try_from(freelist.free_pages().saturating_sub(kept_free)).unwrap_or(u32::MAX);
         let mut budget = if spare < *pages.start() { 0 } else { usize::MAX };
-        let Search::Found(first) = freelist.search_run(*pages.start(), from, &mut budget) else {
+        let Search::Found(first) = freelist.search_span(*pages.start(), from, &mut budget) else {
             return None;
         };
-        let hole = freelist.first_run(first, spare.min(*pages.end()))?;
+        let hole = freelist.first_span(first, spare.min(*pages.end()))?;
         freelist.take(hole);
         self.allocated = freelist.taken_pages();
         self.add_pending_free(hole);
@@ -361,9 +361,9 @@ impl FilePages {
         if end > freelist.pages() {
             freelist.extend_free(end);
         }
-        let runs: Vec<PageRange> = freelist.runs().take_while(|run| u64::from(run.first) < end).collect();
-        for run in runs {
-            self.hold_free(PageRange::between(run.first.into(), run.end().min(end)));
+        let spans: Vec<PageRange> = freelist.spans().take_while(|span| u64::from(span.first) < end).collect();
+        for span in spans {
+            self.hold_free(PageRange::between(span.first.into(), span.end().min(end)));
         }
     }
 

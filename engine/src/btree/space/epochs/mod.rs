@@ -3,7 +3,7 @@
 //! An *epoch* is the time between two publishes, and the view that ends it has its number. The writer builds one epoch
 //! while readers use the views of earlier ones. A page is *born* in the first epoch whose view contains it, and
 //! *retired* in the epoch in which the writer removes it from the working state. So exactly the views from its birth to
-//! the epoch before its retirement contain it. A *run* is the consecutive pages of one large value.
+//! the epoch before its retirement contain it. A *span* is the consecutive pages of one large value.
 //!
 //! # Guarantee
 //!
@@ -79,7 +79,7 @@ use crate::mmap::{ArenaSlot, ArenaWriter, FilePage, PageRange, SlotRange};
 /// A sweep checks this many retired pages, and twice as many as were retired since the last one. So the queue shrinks.
 const RECLAIM_PAGES: usize = 1024;
 
-/// A retired page or run.
+/// A retired page or span.
 #[derive(Clone, Copy, Debug)]
 struct Garbage {
     first: Location,
@@ -157,9 +157,9 @@ impl Epochs {
         self.alloc(1, SlotState::PAGE)
     }
 
-    /// Allocates the consecutive slots of a run for the epoch being built.
-    pub(crate) fn alloc_run(&mut self, pages: u32) -> Result<ArenaSlot, Error> {
-        self.alloc(pages, SlotState::RUN)
+    /// Allocates the consecutive slots of a span for the epoch being built.
+    pub(crate) fn alloc_span(&mut self, pages: u32) -> Result<ArenaSlot, Error> {
+        self.alloc(pages, SlotState::SPAN)
     }
 
     fn alloc(&mut self, pages: u32, state: SlotState) -> Result<ArenaSlot, Error> {
@@ -268,7 +268,7 @@ impl Epochs {
         self.sweep_views();
     }
 
-    /// Like [`Epochs::sweep_views`], and also lets runs use the recently freed slots. Returns whether work remains.
+    /// Like [`Epochs::sweep_views`], and also lets spans use the recently freed slots. Returns whether work remains.
     pub(crate) fn sweep(&mut self) -> bool {
         self.file.release_ended_pins();
         self.sweep_views();

@@ -31,7 +31,7 @@ const SPARE_DIVISOR: usize = 16;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlotState {
     pub(super) is_retired: bool,
-    pub(super) is_run: bool,
+    pub(super) is_span: bool,
     /// The newest header of a leaf.
     pub(super) header: HeaderOffset,
     /// The epochs from its birth to its last patch or extension; 0 if it has had none.
@@ -40,8 +40,8 @@ pub(super) struct SlotState {
 
 impl SlotState {
     pub(super) const PAGE: SlotState =
-        SlotState { is_retired: false, is_run: false, header: HeaderOffset::START, changed_after: 0 };
-    pub(super) const RUN: SlotState = SlotState { is_run: true, ..SlotState::PAGE };
+        SlotState { is_retired: false, is_span: false, header: HeaderOffset::START, changed_after: 0 };
+    pub(super) const SPAN: SlotState = SlotState { is_span: true, ..SlotState::PAGE };
     pub(super) const RETIRED: SlotState = SlotState { is_retired: true, ..SlotState::PAGE };
 }
 
@@ -55,7 +55,7 @@ pub(in crate::btree) struct Slots {
     resident: Freelist<ArenaSlot>,
     /// Single slots that were just freed, and are not yet in `free`. They are still in the CPU cache.
     recent: Vec<ArenaSlot>,
-    /// The number of slots that are never free: the first of each later segment, so that no run spans two segments.
+    /// The number of slots that are never free: the first of each later segment, so that no span lies in two segments.
     separators: u64,
     /// The slots that changes used when the last checkpoint completed. A steady load needs as many again.
     demand: u64,
@@ -142,7 +142,7 @@ impl Slots {
         }
     }
 
-    /// Lets runs use the recently freed slots, and lets their memory be released.
+    /// Lets spans use the recently freed slots, and lets their memory be released.
     pub(super) fn free_recent(&mut self) {
         for slot in self.recent.drain(..) {
             self.free.free(SlotRange::single(slot));
@@ -150,7 +150,7 @@ impl Slots {
         }
     }
 
-    /// Adds free slots for a run of `pages`, or else the rest of the arena's last segment.
+    /// Adds free slots for a span of `pages`, or else the rest of the arena's last segment.
     fn grow(&mut self, pages: u32) -> Result<(), Error> {
         let old_len = self.free.pages() as u32;
         let needs_segment = old_len == self.arena.mapped_slots();
@@ -193,7 +193,7 @@ impl Slots {
         }
 
         let first = self.free.first_free_except(&self.resident)?;
-        let mut slots = self.free.first_run(first, GROWTH_SLOTS)?;
+        let mut slots = self.free.first_span(first, GROWTH_SLOTS)?;
         if let Some(next_resident) = self.resident.first_free(first) {
             slots.pages = slots.pages.min(next_resident - first);
         }
@@ -231,7 +231,7 @@ impl Slots {
 
     /// Releases up to `max` consecutive slots. Memory that the OS does not take back stays available for later puts.
     fn release_from(&mut self, from: ArenaSlot, max: u32) -> bool {
-        let Some(slots) = self.resident.first_run(from, max) else { return false };
+        let Some(slots) = self.resident.first_span(from, max) else { return false };
         self.resident.take(slots);
         self.arena.release(slots).is_ok()
     }

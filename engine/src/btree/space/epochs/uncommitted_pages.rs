@@ -57,21 +57,21 @@ impl PagesByBirth {
         last
     }
 
-    /// Removes a page or a run, and returns its birth. `None` if it is not in the set.
+    /// Removes a page or a span, and returns its birth. `None` if it is not in the set.
     fn remove(&mut self, range: PageRange) -> Option<u64> {
         let same = self.0.iter_mut().find(|same| same.pages.is_free(range.first))?;
         same.pages.take_those_free(range);
         Some(same.birth)
     }
 
-    /// The runs of consecutive pages with their births. None is longer than the work of one sweep.
-    fn runs(&self) -> impl Iterator<Item = (PageRange, u64)> + '_ {
+    /// The spans of consecutive pages with their births. None is longer than the work of one sweep.
+    fn spans(&self) -> impl Iterator<Item = (PageRange, u64)> + '_ {
         self.0.iter().flat_map(|same| {
             let mut from = FilePage(0);
             std::iter::from_fn(move || {
-                let run = same.pages.first_run(from, RECLAIM_PAGES as u32)?;
-                from = run.first + run.pages;
-                Some((run, same.birth))
+                let span = same.pages.first_span(from, RECLAIM_PAGES as u32)?;
+                from = span.first + span.pages;
+                Some((span, same.birth))
             })
         })
     }
@@ -127,14 +127,14 @@ impl Epochs {
     /// The pages of the last checkpoint that the commit's checkpoint does not contain.
     pub(in crate::btree) fn replaced_by_exclusive(&self) -> impl Iterator<Item = PageRange> + '_ {
         let pages = self.exclusive.as_ref().expect("an exclusive write is open");
-        pages.replaced.runs().map(|(range, _)| range)
+        pages.replaced.spans().map(|(range, _)| range)
     }
 
     /// Call it when the checkpoint of the newest view is durable, and before [`Epochs::complete_checkpoint`].
     pub(in crate::btree) fn commit_exclusive(&mut self) {
         let pages = self.exclusive.take().expect("an exclusive write is open");
         let retired = self.views.newest().epoch;
-        for (range, birth) in pages.replaced.runs() {
+        for (range, birth) in pages.replaced.spans() {
             let first = Location::File(range.first);
             self.file.supersede(range, Garbage { first, pages: range.pages, birth, retired });
         }
@@ -144,7 +144,7 @@ impl Epochs {
     pub(in crate::btree) fn end_exclusive_without_checkpoint(&mut self) {
         let pages = self.exclusive.take().expect("an exclusive write is open");
         let retired = self.views.newest().epoch;
-        for (range, birth) in pages.replaced.runs() {
+        for (range, birth) in pages.replaced.spans() {
             let first = Location::File(range.first);
             self.file.retire_published(range, Garbage { first, pages: range.pages, birth, retired });
         }
@@ -154,7 +154,7 @@ impl Epochs {
     pub(in crate::btree) fn abort_exclusive(&mut self) {
         let pages = self.exclusive.take().expect("an exclusive write is open");
         fault!(ExclusiveFault::LeaksSpilledPages, return);
-        for (range, birth) in pages.spilled.runs() {
+        for (range, birth) in pages.spilled.spans() {
             self.retire_spilled(range, birth);
         }
     }

@@ -1,7 +1,7 @@
 //! The cache of the dictionaries' locations saves searches, and never returns wrong bytes.
 
 use super::*;
-use crate::btree::RunRef;
+use crate::btree::SpanRef;
 use crate::mvcc::compression::dictionaries::CACHED_DICTIONARIES;
 use crate::{Contents, count_pages};
 
@@ -99,10 +99,10 @@ fn corruption_at_a_cached_location_is_reported() {
     let view = fixture.store.reader().view();
     let contents = view.contents();
     fill_cache(contents);
-    let run = contents.dictionary_run(contents.newest_dictionary().unwrap()).unwrap();
-    let Some(RunRef::File(run)) = run else { panic!("the dictionary is not in the file") };
-    fixture.file.write_at(run.first.offset() + 100, &vec![0; run.len as usize - 100]).unwrap();
+    let span = contents.dictionary_span(contents.newest_dictionary().unwrap()).unwrap();
+    let Some(SpanRef::File(span)) = span else { panic!("the dictionary is not in the file") };
+    fixture.file.write_at(span.first.offset() + 100, &vec![0; span.len as usize - 100]).unwrap();
 
     let error = contents.get_key_value(UNREAD_KEY.as_bytes(), 0).map(drop).unwrap_err();
-    assert!(matches!(error, Error::Damaged { page, .. } if page == u64::from(run.first.0)), "{error}");
+    assert!(matches!(error, Error::Damaged { page, .. } if page == u64::from(span.first.0)), "{error}");
 }

@@ -1,10 +1,10 @@
-//! A large value, which is stored in a *run* of consecutive pages so that it is contiguous in memory.
+//! A large value, which is stored in a *span* of consecutive pages so that it is contiguous in memory.
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
-//! | 0 | 4 | checksum of the rest of the run |
+//! | 0 | 4 | checksum of the rest of the span |
 //! | 4 | 4 | length of the value |
-//! | 8 | 8 | generation in which the run was written |
+//! | 8 | 8 | generation in which the span was written |
 //! | 16 | | the value, and zeros up to the end of a page |
 //!
 //! In the arena, the checksum and the generation have no meaning. The functions take bytes that begin with the header.
@@ -14,17 +14,17 @@ use crate::limits::PAGE_BYTES;
 
 const LEN_OFFSET: usize = 4;
 const GENERATION_OFFSET: usize = 8;
-pub(crate) const RUN_HEADER_BYTES: usize = 16;
+pub(crate) const SPAN_HEADER_BYTES: usize = 16;
 
-/// The number of pages in a run whose value has `len` bytes.
+/// The number of pages in a span whose value has `len` bytes.
 #[inline]
 pub(crate) fn pages_for(len: usize) -> u32 {
-    u32::try_from((len + RUN_HEADER_BYTES).div_ceil(PAGE_BYTES)).expect("values are below 64 MiB")
+    u32::try_from((len + SPAN_HEADER_BYTES).div_ceil(PAGE_BYTES)).expect("values are below 64 MiB")
 }
 
-/// The header of a run, without its checksum and its generation.
-pub(crate) fn new_header(len: u32) -> [u8; RUN_HEADER_BYTES] {
-    let mut header = [0; RUN_HEADER_BYTES];
+/// The header of a span, without its checksum and its generation.
+pub(crate) fn new_header(len: u32) -> [u8; SPAN_HEADER_BYTES] {
+    let mut header = [0; SPAN_HEADER_BYTES];
     put_u32(&mut header, LEN_OFFSET, len);
     header
 }

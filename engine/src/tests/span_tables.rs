@@ -1,4 +1,4 @@
-//! Reads through the table of runs, while the store appends, frees and moves extents.
+//! Reads through the table of spans, while the store appends, frees and moves extents.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ fn assert_contents(view: &View, model: &Model) {
 }
 
 fn has_table(view: &View) -> bool {
-    view.txn().run_table().is_some()
+    view.txn().span_table().is_some()
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn a_table_serves_later_views_until_many_runs_are_retired() {
     assert_contents(&view, &model);
     assert!(has_table(&view));
     assert_contents(&older, &older_model);
-    assert!(!has_table(&older), "it does not pin the runs of a newer view");
+    assert!(!has_table(&older), "it does not pin the spans of a newer view");
 
     put(&mut store, &mut model, 1500, 100, &mut rng);
     assert!(has_table(&store.reader().view()));
@@ -115,7 +115,7 @@ fn a_table_stays_in_use_without_a_few_retired_runs() {
     // The sweep frees the first extents, and the later puts reuse their pages.
     let is_listed = |store: &Store, main: i64| {
         let view = store.reader().view();
-        view.txn().run_table().unwrap().floor(Revision::new(main, 0).to_number()).is_some()
+        view.txn().span_table().unwrap().floor(Revision::new(main, 0).to_number()).is_some()
     };
     assert!(is_listed(&store, 2));
     store.compact(100).unwrap();

@@ -1,7 +1,7 @@
 //! A table in memory that replaces the search in an append-only bucket whose keys are 16-byte numbers.
 //!
-//! A search in the tree misses the CPU cache several times in a row. The table usually leads from a number to its run
-//! with two or four loads. It lists only runs in the file, and after `None` the caller searches the tree.
+//! A search in the tree misses the CPU cache several times in a row. The table usually leads from a number to its span
+//! with two or four loads. It lists only spans in the file, and after `None` the caller searches the tree.
 //!
 //! # Lookup
 //!
@@ -11,15 +11,15 @@
 //!
 //! # Validity
 //!
-//! A run in the file never changes. So an entry is valid from the view that it was read from until the writer retires
-//! its run. The writer marks such runs in the [`RunCache`], and lookups ignore them. After many retirements it gives
+//! A span in the file never changes. So an entry is valid from the view that it was read from until the writer retires
+//! its span. The writer marks such spans in the [`SpanCache`], and lookups ignore them. After many retirements it gives
 //! its next view a new, empty cache. The bucket's last entry is never listed, because later entries take over a part of
 //! its key range.
 //!
 //! # Cost
 //!
 //! Readers build the table, one leaf for every [`MISSES_PER_LEAF`] searches that it would have saved. So opening and
-//! writing cost nothing more. The read that adds the last leaf also packs the table, about 32 bytes for each run.
+//! writing cost nothing more. The read that adds the last leaf also packs the table, about 32 bytes for each span.
 //!
 //! Without the table, gets through the library take 15 % more CPU time, and ranges of 20 keys 36 %, while the values
 //! are in the history. It saves nothing for values that the sweep has copied to the base.
@@ -33,7 +33,7 @@ use arc_swap::ArcSwapOption;
 use super::cursor::{Cursor, Direction, Skip};
 use super::read::BucketView;
 use crate::btree::Weight;
-use crate::btree::page::{Checksum, FileRun};
+use crate::btree::page::{Checksum, FileSpan};
 use crate::error::Error;
 use crate::mmap::{FilePage, prefetch_line};
 
@@ -47,36 +47,36 @@ const MAX_INTERVAL_ENTRIES: usize = 4;
 /// This bit marks a slot that has the index of a [`Division`] instead of an entry.
 const DIVIDED: u32 = 1 << 31;
 
-/// Retired runs are marked in this many words, by the low bits of their first page.
+/// Retired spans are marked in this many words, by the low bits of their first page.
 const RETIRED_WORDS: usize = 2048;
-/// A cache is replaced when this fraction of its runs is retired, or this fraction of its bits may be set.
+/// A cache is replaced when this fraction of its spans is retired, or this fraction of its bits may be set.
 const MAX_RETIRED_DIVISOR: usize = 8;
 const MAX_RETIRED_BITS_DIVISOR: usize = 16;
 
 /// A packed key has at most this many bits for the low half of a key.
 const MAX_LOW_BITS: u32 = 63;
 
-/// It stands for a value that is inline or in the arena. No run begins at a meta page.
-const UNLISTED: FileRun = FileRun { first: FilePage(0), len: 0, checksum: Checksum(0) };
+/// It stands for a value that is inline or in the arena. No span begins at a meta page.
+const UNLISTED: FileSpan = FileSpan { first: FilePage(0), len: 0, checksum: Checksum(0) };
 
 /// The entry with the greatest key that is not above the searched one.
 #[derive(Clone, Copy)]
-pub(crate) struct ListedRun {
+pub(crate) struct ListedSpan {
     pub(crate) key: u128,
-    pub(crate) run: FileRun,
+    pub(crate) span: FileSpan,
     pub(crate) weight: Weight,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
-    /// See [`RunTable::pack`].
+    /// See [`SpanTable::pack`].
     key: u64,
-    run: FileRun,
+    span: FileSpan,
     weight: Weight,
 }
 
 #[derive(Debug, Default)]
-struct RunTable {
+struct SpanTable {
     /// The newest view that the entries were read from. Older views must not use the table.
     epoch: u64,
     /// The high half of the first key, and the bits that a packed key has for the low half.
@@ -118,31 +118,31 @@ fn low_half(key: u128) -> u64 {
     key as u64
 }
 
-impl RunTable {
+impl SpanTable {
     /// The table is empty if the keys do not fit into 64 bits, or do not ascend.
-    fn new(epoch: u64, runs: &[ListedRun]) -> RunTable {
-        RunTable::try_new(epoch, runs).unwrap_or(RunTable { epoch, ..RunTable::default() })
+    fn new(epoch: u64, spans: &[ListedSpan]) -> SpanTable {
+        SpanTable::try_new(epoch, spans).unwrap_or(SpanTable { epoch, ..SpanTable::default() })
     }
 
-    fn try_new(epoch: u64, runs: &[ListedRun]) -> Option<RunTable> {
+    fn try_new(epoch: u64, spans: &[ListedSpan]) -> Option<SpanTable> {
         // The low half needs room for a value above all entries, which stands for any larger one.
-        let max_low = runs.iter().map(|run| low_half(run.key)).max()?;
+        let max_low = spans.iter().map(|span| low_half(span.key)).max()?;
         if max_low >> (MAX_LOW_BITS - 1) != 0 {
             return None;
         }
         let low_bits = (max_low + 1).ilog2() + 1;
-        let mut table = RunTable { epoch, base: high_half(runs[0].key), low_bits, ..RunTable::default() };
+        let mut table = SpanTable { epoch, base: high_half(spans[0].key), low_bits, ..SpanTable::default() };
 
-        let mut entries = Vec::with_capacity(runs.len());
-        for &ListedRun { key, run, weight } in runs {
-            entries.push(Entry { key: table.pack(key)?, run, weight });
+        let mut entries = Vec::with_capacity(spans.len());
+        for &ListedSpan { key, span, weight } in spans {
+            entries.push(Entry { key: table.pack(key)?, span, weight });
         }
         if !entries.is_sorted_by(|a, b| a.key < b.key) {
             return None;
         }
 
         table.entries = entries;
-        table.root = table.divide(0..runs.len());
+        table.root = table.divide(0..spans.len());
         Some(table)
     }
 
@@ -150,11 +150,11 @@ impl RunTable {
     /// in different intervals, so the recursion ends.
     fn divide(&mut self, indexes: Range<usize>) -> Division {
         let first_key = self.entries[indexes.start].key;
-        let span = self.entries[indexes.end - 1].key - first_key;
-        let mean_distance = span / indexes.len() as u64;
+        let distance = self.entries[indexes.end - 1].key - first_key;
+        let mean_distance = distance / indexes.len() as u64;
         let shift = mean_distance.checked_ilog2().unwrap_or(0);
         let first_slot = self.slots.len();
-        let last_interval = (span >> shift) as u32;
+        let last_interval = (distance >> shift) as u32;
         let division = Division { first_key, shift, first_slot: first_slot as u32, last_interval };
         self.slots.resize(first_slot + last_interval as usize + 1, 0);
 
@@ -208,7 +208,7 @@ impl RunTable {
         Some(slot as usize)
     }
 
-    /// Prefetches the entries that [`RunTable::floor`] reads first.
+    /// Prefetches the entries that [`SpanTable::floor`] reads first.
     #[inline]
     fn prefetch(&self, key: u128) {
         let Some(start) = self.pack(key).and_then(|key| self.start_of(key)) else { return };
@@ -218,9 +218,9 @@ impl RunTable {
         prefetch_line(first.wrapping_add(2).cast());
     }
 
-    /// The same result as [`BucketView::floor`] in the table's view, if that is a listed run.
+    /// The same result as [`BucketView::floor`] in the table's view, if that is a listed span.
     #[inline(always)]
-    fn floor(&self, key: u128) -> Option<ListedRun> {
+    fn floor(&self, key: u128) -> Option<ListedSpan> {
         let key = self.pack(key)?;
         let mut index = self.start_of(key)?;
 
@@ -232,59 +232,59 @@ impl RunTable {
         }
 
         let entry = self.entries[index];
-        if entry.key > key || entry.run.first == UNLISTED.first {
+        if entry.key > key || entry.span.first == UNLISTED.first {
             return None;
         }
-        Some(ListedRun { key: self.unpack(entry.key), run: entry.run, weight: entry.weight })
+        Some(ListedSpan { key: self.unpack(entry.key), span: entry.span, weight: entry.weight })
     }
 }
 
-/// A table without the runs that the writer has retired.
+/// A table without the spans that the writer has retired.
 #[derive(Clone, Copy)]
-pub(crate) struct ValidRuns<'t> {
-    table: &'t RunTable,
-    retired: Option<&'t RetiredRuns>,
+pub(crate) struct ValidSpans<'t> {
+    table: &'t SpanTable,
+    retired: Option<&'t RetiredSpans>,
 }
 
-impl ValidRuns<'_> {
-    /// Prefetches what [`ValidRuns::floor`] reads.
+impl ValidSpans<'_> {
+    /// Prefetches what [`ValidSpans::floor`] reads.
     #[inline]
     pub(crate) fn prefetch(self, key: u128) {
         self.table.prefetch(key);
     }
 
-    /// The same result as [`BucketView::floor`], if that is a listed run.
+    /// The same result as [`BucketView::floor`], if that is a listed span.
     #[inline(always)]
-    pub(crate) fn floor(self, key: u128) -> Option<ListedRun> {
+    pub(crate) fn floor(self, key: u128) -> Option<ListedSpan> {
         let found = self.table.floor(key)?;
-        let is_retired = self.retired.is_some_and(|retired| retired.may_contain(found.run));
+        let is_retired = self.retired.is_some_and(|retired| retired.may_contain(found.span));
         if is_retired { None } else { Some(found) }
     }
 }
 
-/// Several runs may share a bit. The writer sets it before it publishes a view without the run, which orders the
+/// Several spans may share a bit. The writer sets it before it publishes a view without the span, which orders the
 /// accesses.
-struct RetiredRuns(Box<[AtomicU64]>);
+struct RetiredSpans(Box<[AtomicU64]>);
 
-impl RetiredRuns {
-    fn new() -> RetiredRuns {
-        RetiredRuns((0..RETIRED_WORDS).map(|_| AtomicU64::new(0)).collect())
+impl RetiredSpans {
+    fn new() -> RetiredSpans {
+        RetiredSpans((0..RETIRED_WORDS).map(|_| AtomicU64::new(0)).collect())
     }
 
-    fn insert(&self, run: FileRun) {
-        let (word, bit) = self.bit_of(run);
+    fn insert(&self, span: FileSpan) {
+        let (word, bit) = self.bit_of(span);
         word.fetch_or(bit, Ordering::Relaxed);
     }
 
     #[inline]
-    fn may_contain(&self, run: FileRun) -> bool {
-        let (word, bit) = self.bit_of(run);
+    fn may_contain(&self, span: FileSpan) -> bool {
+        let (word, bit) = self.bit_of(span);
         word.load(Ordering::Relaxed) & bit != 0
     }
 
     #[inline]
-    fn bit_of(&self, run: FileRun) -> (&AtomicU64, u64) {
-        let page = run.first.0;
+    fn bit_of(&self, span: FileSpan) -> (&AtomicU64, u64) {
+        let page = span.first.0;
         let word = (page / u64::BITS) as usize % RETIRED_WORDS;
         (&self.0[word], 1 << (page % u64::BITS))
     }
@@ -292,13 +292,13 @@ impl RetiredRuns {
 
 /// The newest table and the next one, shared by consecutive views.
 #[derive(Default)]
-struct RunCache {
-    newest: ArcSwapOption<RunTable>,
+struct SpanCache {
+    newest: ArcSwapOption<SpanTable>,
     misses: AtomicUsize,
     builder: Mutex<Builder>,
-    /// The most runs that the builder has had.
-    known_runs: AtomicUsize,
-    retired: OnceLock<RetiredRuns>,
+    /// The most spans that the builder has had.
+    known_spans: AtomicUsize,
+    retired: OnceLock<RetiredSpans>,
     retired_count: AtomicUsize,
     /// Later views must not use this cache.
     is_invalid: AtomicBool,
@@ -308,20 +308,20 @@ struct RunCache {
 struct Builder {
     /// The newest view that was read so far.
     epoch: u64,
-    runs: Vec<ListedRun>,
+    spans: Vec<ListedSpan>,
 }
 
 impl Builder {
     /// Adds the entries of the next leaf. Returns false if there is none.
     fn add_leaf(&mut self, bucket: BucketView<'_>) -> Result<bool, Error> {
-        let from = self.runs.last().map_or(0, |last| last.key.saturating_add(1));
+        let from = self.spans.last().map_or(0, |last| last.key.saturating_add(1));
         let mut cursor = Cursor::new(bucket);
         cursor.seek(&from.to_be_bytes())?;
         let Some((leaf, first)) = cursor.leaf() else { return Ok(false) };
         for index in first..leaf.len() {
             let Some(key) = leaf.number(index) else { return Ok(false) };
-            let run = leaf.file_run(index).unwrap_or(UNLISTED);
-            self.runs.push(ListedRun { key, run, weight: leaf.weight(index) });
+            let span = leaf.file_span(index).unwrap_or(UNLISTED);
+            self.spans.push(ListedSpan { key, span, weight: leaf.weight(index) });
         }
         cursor.next_leaf(Direction::Forward, Skip::Nothing)
     }
@@ -329,61 +329,61 @@ impl Builder {
 
 /// The tables of one view.
 #[derive(Default)]
-pub(crate) struct RunTables {
-    cache: Arc<RunCache>,
+pub(crate) struct SpanTables {
+    cache: Arc<SpanCache>,
     /// The newest table when the view was published, and one that was completed later.
-    inherited: Option<Arc<RunTable>>,
-    later: OnceLock<Arc<RunTable>>,
+    inherited: Option<Arc<SpanTable>>,
+    later: OnceLock<Arc<SpanTable>>,
 }
 
-impl std::fmt::Debug for RunTables {
+impl std::fmt::Debug for SpanTables {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RunTables").finish_non_exhaustive()
+        f.debug_struct("SpanTables").finish_non_exhaustive()
     }
 }
 
-impl RunTables {
+impl SpanTables {
     /// The tables of the next view.
-    pub(in crate::btree) fn successor(&self) -> RunTables {
+    pub(in crate::btree) fn successor(&self) -> SpanTables {
         if self.cache.is_invalid.load(Ordering::Relaxed) {
-            return RunTables::default();
+            return SpanTables::default();
         }
         let cache = Arc::clone(&self.cache);
-        RunTables { inherited: cache.newest.load_full(), cache, later: OnceLock::new() }
+        SpanTables { inherited: cache.newest.load_full(), cache, later: OnceLock::new() }
     }
 
-    /// The writer calls this on its newest view, for each run in the file that the next view lacks.
-    pub(in crate::btree) fn retire(&self, run: FileRun) {
+    /// The writer calls this on its newest view, for each span in the file that the next view lacks.
+    pub(in crate::btree) fn retire(&self, span: FileSpan) {
         let cache = &*self.cache;
         let count = cache.retired_count.fetch_add(1, Ordering::Relaxed) + 1;
-        let max_by_runs = cache.known_runs.load(Ordering::Relaxed) / MAX_RETIRED_DIVISOR;
+        let max_by_spans = cache.known_spans.load(Ordering::Relaxed) / MAX_RETIRED_DIVISOR;
         let max_by_bits = RETIRED_WORDS * u64::BITS as usize / MAX_RETIRED_BITS_DIVISOR;
-        if count > max_by_runs.min(max_by_bits) {
+        if count > max_by_spans.min(max_by_bits) {
             self.invalidate();
         } else {
-            cache.retired.get_or_init(RetiredRuns::new).insert(run);
+            cache.retired.get_or_init(RetiredSpans::new).insert(span);
         }
     }
 
-    /// Like [`RunTables::retire`] for all runs.
+    /// Like [`SpanTables::retire`] for all spans.
     pub(in crate::btree) fn invalidate(&self) {
         self.cache.is_invalid.store(true, Ordering::Relaxed);
     }
 
     #[inline]
-    pub(in crate::btree) fn valid_runs(&self) -> Option<ValidRuns<'_>> {
-        Some(ValidRuns { table: self.table()?, retired: self.cache.retired.get() })
+    pub(in crate::btree) fn valid_spans(&self) -> Option<ValidSpans<'_>> {
+        Some(ValidSpans { table: self.table()?, retired: self.cache.retired.get() })
     }
 
     #[inline]
-    fn table(&self) -> Option<&RunTable> {
+    fn table(&self) -> Option<&SpanTable> {
         self.later.get().or(self.inherited.as_ref()).map(Arc::as_ref)
     }
 
-    /// Counts searches that found a run in the file, and continues the next table when that is due. `bucket` belongs
+    /// Counts searches that found a span in the file, and continues the next table when that is due. `bucket` belongs
     /// to the view of `epoch`.
     pub(in crate::btree) fn count_misses(&self, misses: usize, bucket: BucketView<'_>, epoch: u64) {
-        let is_full = |table: &RunTable| table.entries.len() >= MAX_ENTRIES;
+        let is_full = |table: &SpanTable| table.entries.len() >= MAX_ENTRIES;
         if self.later.get().is_some() || self.table().is_some_and(is_full) {
             return;
         }
@@ -396,7 +396,7 @@ impl RunTables {
         let Ok(mut builder) = self.cache.builder.try_lock() else { return };
 
         if let Some(newest) = self.table_completed_since_publish() {
-            // A table that was read from a newer view may list runs that this view does not have.
+            // A table that was read from a newer view may list spans that this view does not have.
             if newest.epoch <= epoch {
                 self.later.get_or_init(|| newest);
             }
@@ -408,7 +408,7 @@ impl RunTables {
         }
     }
 
-    fn table_completed_since_publish(&self) -> Option<Arc<RunTable>> {
+    fn table_completed_since_publish(&self) -> Option<Arc<SpanTable>> {
         let newest = self.cache.newest.load_full()?;
         let is_inherited = self.inherited.as_ref().is_some_and(|inherited| Arc::ptr_eq(inherited, &newest));
         if is_inherited { None } else { Some(newest) }
@@ -419,16 +419,16 @@ impl RunTables {
         // The table outlives the verification of a leaf, so the leaf is verified now.
         let bucket = BucketView { trust: bucket.pager.fresh_trust(), ..bucket };
         let Ok(has_more) = bucket.context.misses.check(|| builder.add_leaf(bucket)) else { return };
-        self.cache.known_runs.fetch_max(builder.runs.len(), Ordering::Relaxed);
+        self.cache.known_spans.fetch_max(builder.spans.len(), Ordering::Relaxed);
         match has_more {
-            Ok(true) if builder.runs.len() < MAX_ENTRIES => {}
+            Ok(true) if builder.spans.len() < MAX_ENTRIES => {}
             Ok(_) => {
-                let table = Arc::new(RunTable::new(builder.epoch, &std::mem::take(&mut builder.runs)));
+                let table = Arc::new(SpanTable::new(builder.epoch, &std::mem::take(&mut builder.spans)));
                 self.cache.newest.store(Some(Arc::clone(&table)));
                 self.later.get_or_init(|| table);
             }
             // The search that needs the page reports the error.
-            Err(_) => builder.runs = Vec::new(),
+            Err(_) => builder.spans = Vec::new(),
         }
     }
 }
@@ -440,8 +440,8 @@ mod tests {
 
     use super::*;
 
-    fn listed(key: u128, page: u32) -> ListedRun {
-        ListedRun { key, run: FileRun { first: FilePage(page), ..UNLISTED }, weight: Weight::Live }
+    fn listed(key: u128, page: u32) -> ListedSpan {
+        ListedSpan { key, span: FileSpan { first: FilePage(page), ..UNLISTED }, weight: Weight::Live }
     }
 
     #[test]
@@ -450,20 +450,21 @@ mod tests {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let same_high = [0.0, 0.5, 0.99][rng.random_range(0..3)];
             let mut key = rng.random_range(1..9_u128) << 64 | rng.random_range(0..3_u128);
-            let mut runs = Vec::new();
+            let mut spans = Vec::new();
             for _ in 0..rng.random_range(1..200) {
-                runs.push(listed(key, rng.random_range(0..20)));
+                spans.push(listed(key, rng.random_range(0..20)));
                 let gap = rng.random_range(1..=[1, 60, 60, 100_000_u128][seed as usize % 4]);
                 key = if rng.random_bool(same_high) { key + gap } else { ((key >> 64) + gap) << 64 };
             }
-            let table = RunTable::new(1, &runs);
-            assert!(table.slots.len() <= 8 * runs.len(), "seed {seed}");
+            let table = SpanTable::new(1, &spans);
+            assert!(table.slots.len() <= 8 * spans.len(), "seed {seed}");
             let near = |key: u128| [key - 1, key, key + 1, key + (1 << 40), key + (1 << 64), key << 32];
-            for key in runs.iter().flat_map(|run| near(run.key)) {
-                let after = runs.partition_point(|run| run.key <= key);
-                let expected = runs[..after].last().filter(|run| after < runs.len() && run.run != UNLISTED);
-                let found = table.floor(key).map(|found| (found.key, found.run));
-                assert_eq!(found, expected.map(|run| (run.key, run.run)), "seed {seed}, key {key:x}");
+            for key in spans.iter().flat_map(|span| near(span.key)) {
+                let after = spans.partition_point(|span| span.key <= key);
+                let expected =
+                    spans[..after].last().filter(|span| after < spans.len() && span.span != UNLISTED);
+                let found = table.floor(key).map(|found| (found.key, found.span));
+                assert_eq!(found, expected.map(|span| (span.key, span.span)), "seed {seed}, key {key:x}");
                 if let Some(start) = table.pack(key).and_then(|key| table.start_of(key)) {
                     assert!(after <= start + 1 + MAX_INTERVAL_ENTRIES, "seed {seed}, key {key:x}");
                 }
@@ -475,7 +476,7 @@ mod tests {
     fn keys_that_cannot_be_packed_give_an_empty_table() {
         for keys in [[0, 1 << 40, 1 << 100], [0, u64::MAX.into(), 1 << 64], [5, 4, 6], [2 << 64, 0, 3 << 64]]
         {
-            let table = RunTable::new(1, &keys.map(|key| listed(key, 7)));
+            let table = SpanTable::new(1, &keys.map(|key| listed(key, 7)));
             assert!(keys.iter().all(|key| table.floor(*key).is_none()), "{keys:x?}");
         }
     }
