@@ -7,7 +7,7 @@ use net::front::http::OwnNames;
 use super::command_line::{Flags, redacted};
 use super::flag_table::{Flag, Kind};
 use super::former_flags::FormerFlag;
-use super::urls::{self, Url};
+use super::urls::Url;
 use super::{ConfigError, reject};
 
 /// Settings for plain HTTP on the client port.

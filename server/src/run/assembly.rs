@@ -7,7 +7,6 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use api::membershippb::Attributes;
-use base::threads;
 use features::usage;
 use net::front::grpc::MemoryBudget;
 use net::front::loops::{Listener, PreparedLoops};

@@ -17,24 +17,24 @@ const ABOVE_TREE_KEYS: &[u8] = &[u8::MAX; MAX_KEY_BYTES + 1];
 
 /// The keys from `start` to before `end`.
 #[derive(Clone, Copy)]
-struct Span<'k> {
+struct KeyBounds<'k> {
     start: &'k [u8],
     end: Option<&'k [u8]>,
 }
 
-impl<'k> Span<'k> {
+impl<'k> KeyBounds<'k> {
     /// The range is not [`End::Single`].
-    fn of(range: &'k KeyRange) -> Span<'k> {
-        Span { start: &range.start, end: range.end_key() }
+    fn of(range: &'k KeyRange) -> KeyBounds<'k> {
+        KeyBounds { start: &range.start, end: range.end_key() }
     }
 
-    fn within(self, partition: &Partition<'k>) -> Span<'k> {
-        Span { start: self.start.max(partition.start), end: self.end.into_iter().chain(partition.end).min() }
+    fn inside(self, partition: &Partition<'k>) -> KeyBounds<'k> {
+        KeyBounds { start: self.start.max(partition.start), end: self.end.into_iter().chain(partition.end).min() }
     }
 
     /// The keys that a walk in this direction passes before it reaches `bound`, and the others.
-    fn split(self, bound: &'k [u8], direction: Direction) -> (Span<'k>, Span<'k>) {
-        let (low, high) = (Span { end: Some(bound), ..self }, Span { start: bound, ..self });
+    fn split(self, bound: &'k [u8], direction: Direction) -> (KeyBounds<'k>, KeyBounds<'k>) {
+        let (low, high) = (KeyBounds { end: Some(bound), ..self }, KeyBounds { start: bound, ..self });
         if direction == Direction::Forward { (low, high) } else { (high, low) }
     }
 
@@ -55,24 +55,24 @@ impl<'v> Contents<'v> {
     /// The range is not [`End::Single`].
     pub(in crate::mvcc) fn count_base(&self, range: &KeyRange) -> Result<BaseCount, Error> {
         let last_blind_put = self.base().last_blind_put;
-        let span = Span::of(range);
+        let within = KeyBounds::of(range);
         let mut count = BaseCount { weight: 0, inexact: Vec::new() };
-        self.visit_partitions(span.start, span.end, |partition| {
-            count.weight += self.weight_in(&partition, span)?;
+        self.visit_partitions(within.start, within.end, |partition| {
+            count.weight += self.weight_in(&partition, within)?;
             let may_have_blind_heads =
                 last_blind_put >= partition.swept.main.max(1) && partition.runs().len() > 0;
             if may_have_blind_heads || partition.runs().any(|run| run.unknown > 0) {
-                count.inexact.push(span.within(&partition).to_range());
+                count.inexact.push(within.inside(&partition).to_range());
             }
             Ok(())
         })?;
         Ok(count)
     }
 
-    /// The sum of the weights of a partition's entries in `span`.
-    fn weight_in(&self, partition: &Partition<'_>, span: Span<'_>) -> Result<i64, Error> {
-        let start = Some(span.start).filter(|start| *start > partition.start);
-        let end = span.end.filter(|end| partition.end.is_none_or(|own| *end < own));
+    /// The sum of the weights of a partition's entries in `within`.
+    fn weight_in(&self, partition: &Partition<'_>, within: KeyBounds<'_>) -> Result<i64, Error> {
+        let start = Some(within.start).filter(|start| *start > partition.start);
+        let end = within.end.filter(|end| partition.end.is_none_or(|own| *end < own));
         if start.is_none() && end.is_none() {
             return Ok(partition.runs().map(|run| i64::from(run.weight)).sum());
         }
@@ -126,17 +126,17 @@ impl<'v> Contents<'v> {
         if is_long(partition.start) || partition.end.is_some_and(is_long) {
             return Ok(None);
         }
-        let whole = Span::of(range);
+        let whole = KeyBounds::of(range);
         let own = whole.within(&partition);
-        let is_empty = |span: Span<'_>| {
-            let (from, to) = bounds(span.start, span.end);
+        let is_empty = |within: KeyBounds<'_>| {
+            let (from, to) = bounds(within.start, within.end);
             let (live, shadowing) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
-            Ok::<_, Error>(self.weight_in(&partition, span)? + live.cast_signed() <= shadowing.cast_signed())
+            Ok::<_, Error>(self.weight_in(&partition, within)? + live.cast_signed() <= shadowing.cast_signed())
         };
         let (_, ahead) = own.split(key, direction);
         let edge = if direction == Direction::Forward { own.end } else { Some(own.start) };
         if is_empty(ahead)? {
-            let nothing = Span { start: key, end: Some(key) };
+            let nothing = KeyBounds { start: key, end: Some(key) };
             return Ok(Some(edge.map_or(nothing, |edge| whole.split(edge, direction).1).to_range()));
         }
 

@@ -91,7 +91,7 @@ impl Store {
     }
 
     fn change_layers(&mut self, plan: &Plan, mut output: Output) -> Result<(), Error> {
-        let (start, end) = plan.span();
+        let (start, end) = plan.bounds();
         if plan.partitions.iter().any(|bytes| Plan::decode(bytes).swept < plan.swept) {
             self.remove_swept_heads(start, output.cut.as_deref().or(end), plan.swept, &output.changed_keys)?;
         }

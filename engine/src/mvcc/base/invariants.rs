@@ -16,7 +16,7 @@ pub(super) fn is_sorted_within(entries: &[Entry<'_>], (start, end): (&[u8], Opti
 /// The new partitions cover the keys of the old ones, and have each of their runs and entries once, unless the step has
 /// omitted that entry on purpose.
 pub(super) fn assert_replaces_partitions(plan: &Plan, output: &Output) {
-    let (start, end) = plan.span();
+    let (start, end) = plan.bounds();
     let mut next_start = Some(start);
     for (partition, _) in &output.partitions {
         assert!(
@@ -86,12 +86,12 @@ mod tests {
         entries
     }
 
-    fn write(change: fn(&mut Vec<Entry<'_>>), span: (&[u8], Option<&[u8]>)) {
+    fn write(change: fn(&mut Vec<Entry<'_>>), bounds: (&[u8], Option<&[u8]>)) {
         let (store, part) = swept();
         let mut entries = entries_of(&part);
         change(&mut entries);
         let mut writer = store.tree.value_writer(false);
-        write_run(&entries, span, false, &mut writer, &mut RunBuffers::default()).unwrap();
+        write_run(&entries, bounds, false, &mut writer, &mut RunBuffers::default()).unwrap();
     }
 
     #[test]

@@ -163,7 +163,7 @@ pub(super) struct NewPartition {
 }
 
 impl NewPartition {
-    pub(super) fn span(&self) -> (&[u8], Option<&[u8]>) {
+    pub(super) fn bounds(&self) -> (&[u8], Option<&[u8]>) {
         (&self.start, self.end.as_deref())
     }
 

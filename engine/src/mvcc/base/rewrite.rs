@@ -42,7 +42,7 @@ impl Plan {
         contents: &Contents<'_>,
         young: &mut Young,
     ) -> Result<(), Error> {
-        let (start, end) = self.span();
+        let (start, end) = self.bounds();
         let compact = contents.compact_revision();
         let mut event = Vec::new();
         let mut heads = contents.cursor(schema::KEYS);
@@ -82,7 +82,7 @@ impl Plan {
     ) -> Result<(Output, Option<Vec<u8>>), Error> {
         let young = &mut buffers.young;
         young.clear();
-        let mut next = self.span().1.map(<[u8]>::to_vec);
+        let mut next = self.bounds().1.map(<[u8]>::to_vec);
         let mut entries = BaseCursor::new(KeyRange::between(from, next.as_deref()), Direction::Forward);
         let mut event = Vec::new();
         while let Some(entry) = entries.peek(contents)? {
@@ -150,7 +150,7 @@ impl Store {
 
     /// Call it when a step of that pass is installed.
     pub(super) fn continue_erasing_base(&mut self, plan: &Plan) -> Result<(), Error> {
-        let (start, end) = plan.span();
+        let (start, end) = plan.bounds();
         // The pass may have begun again meanwhile.
         let partition = Plan::decode(&plan.partitions[0]);
         if self.sweep.erased_to.as_ref().is_some_and(|key| partition.contains(key)) {

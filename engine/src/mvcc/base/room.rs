@@ -386,7 +386,7 @@ impl Store {
     /// The leaves that lose or change some of their heads, and keep others.
     fn count_changed_leaves(&self, plan: &Plan, output: &Output) -> Result<u64, Error> {
         let contents = self.contents();
-        let (start, end) = plan.span();
+        let (start, end) = plan.bounds();
         let heads = contents.heads_between(start, output.cut.as_deref().or(end))?;
         let (start, end) = (&heads.start, heads.end_key());
         let mut cursor = Cursor::over_leaves(contents.bucket(schema::KEYS));

@@ -149,7 +149,7 @@ impl Plan {
     }
 
     /// The lowest key of the partitions, and the end of the last one.
-    pub(super) fn span(&self) -> (&[u8], Option<&[u8]>) {
+    pub(super) fn bounds(&self) -> (&[u8], Option<&[u8]>) {
         (
             Plan::decode(&self.partitions[0]).start,
             Plan::decode(&self.partitions[self.partitions.len() - 1]).end,
@@ -173,7 +173,7 @@ impl Plan {
         } else if self.swept_before() < self.swept {
             cut = buffers.young.collect(
                 contents,
-                self.span(),
+                self.bounds(),
                 &(self.swept_before()..self.swept),
                 &self.shape,
             )?;
@@ -196,7 +196,7 @@ impl Plan {
             output.changed_keys.push(entry.key, !entry.is_tombstone());
         }
 
-        let (start, end) = self.span();
+        let (start, end) = self.bounds();
         let (start, end) = (start.to_vec(), end.map(<[u8]>::to_vec));
         let unswept = self.swept_before();
         let Plan { partitions, swept, purpose, must_fold, defers_fold, shape, writer, .. } = self;
@@ -238,7 +238,7 @@ impl Plan {
 
     /// The order of long keys is that of their labels on the disk.
     fn check_young(&self, young: &[Entry<'_>], cut: Option<&[u8]>) -> Result<(), Error> {
-        let (start, end) = self.span();
+        let (start, end) = self.bounds();
         let is_inside = |cut: &[u8]| start < cut && end.is_none_or(|end| cut < end);
         if cut.is_none_or(is_inside) && is_sorted_within(young, (start, cut.or(end))) {
             return Ok(());
@@ -303,10 +303,10 @@ impl Step<'_, '_> {
         let absorbed = deltas.iter().rev().take_while(|run| Some(run.merges) == merges).count();
         let absorbed = partition.runs.split_off(partition.runs.len() - absorbed);
 
-        let mut entries = self.merge_with(young, &absorbed, partition.span(), buffer)?;
+        let mut entries = self.merge_with(young, &absorbed, partition.bounds(), buffer)?;
         let hides_nothing = |entry: &mut Entry<'_>| entry.is_tombstone() && entry.older() == Older::Absent;
         self.output.omitted_entries += entries.extract_if(.., hides_nothing).count();
-        let mut run = self.write(&entries, partition.span(), true)?;
+        let mut run = self.write(&entries, partition.bounds(), true)?;
         if let (Some(run), Some(merges)) = (&mut run, merges) {
             run.info.merges = merges.saturating_add(1);
         }
@@ -325,7 +325,7 @@ impl Step<'_, '_> {
     ) -> Result<(), Error> {
         // Runs of different partitions share no key, so their order does not matter.
         let runs: Vec<_> = partitions.iter().flat_map(Partition::runs).collect();
-        let merged = self.merge_with(young, &runs, whole.span(), buffer)?;
+        let merged = self.merge_with(young, &runs, whole.bounds(), buffer)?;
         self.output.omitted_entries += merged.iter().filter(|entry| entry.is_tombstone()).count();
         let entries: Vec<_> = merged.into_iter().filter_map(Entry::at_bottom).collect();
 
@@ -386,7 +386,7 @@ impl Step<'_, '_> {
         &mut self,
         young: Vec<Entry<'a>>,
         runs: &[RunInfo],
-        span: (&[u8], Option<&[u8]>),
+        bounds: (&[u8], Option<&[u8]>),
         buffer: &'a mut IoBuffer,
     ) -> Result<Vec<Entry<'a>>, Error> {
         let bucket = self.contents.bucket(schema::RUNS);
@@ -406,7 +406,7 @@ impl Step<'_, '_> {
                 let bytes = self.writer.read(part.value, pages.expect("the buffer has all parts"))?;
                 decode_part(info.id, bytes, &mut older)?;
             }
-            if older.len() != info.entries as usize || !is_sorted_within(&older, span) {
+            if older.len() != info.entries as usize || !is_sorted_within(&older, bounds) {
                 return Err(malformed_run(info.id));
             }
             self.count_references(&older, -1)?;
@@ -419,14 +419,14 @@ impl Step<'_, '_> {
     fn write(
         &mut self,
         entries: &[Entry<'_>],
-        span: (&[u8], Option<&[u8]>),
+        bounds: (&[u8], Option<&[u8]>),
         has_filter: bool,
     ) -> Result<Option<NewRun>, Error> {
         if entries.is_empty() {
             return Ok(None);
         }
         self.count_references(entries, 1)?;
-        write_run(entries, span, has_filter, self.writer, self.buffers).map(Some)
+        write_run(entries, bounds, has_filter, self.writer, self.buffers).map(Some)
     }
 
     /// Notes the records and dictionaries that the entries of a replaced (-1) or a new run (1) refer to.
@@ -496,15 +496,15 @@ pub(super) fn separator<'k>(before: &[u8], key: &'k [u8]) -> &'k [u8] {
     &key[..key.len().min(common_bytes(before, key) + 1)]
 }
 
-/// Writes at least one entry, for the partition of `span`. Only a delta gets a filter.
+/// Writes at least one entry, for the partition of `bounds`. Only a delta gets a filter.
 pub(super) fn write_run(
     entries: &[Entry<'_>],
-    span: (&[u8], Option<&[u8]>),
+    bounds: (&[u8], Option<&[u8]>),
     has_filter: bool,
     writer: &mut ValueWriter,
     buffers: &mut RunBuffers,
 ) -> Result<NewRun, Error> {
-    assert!(is_sorted_within(entries, span), "the keys of a run ascend within its partition");
+    assert!(is_sorted_within(entries, bounds), "the keys of a run ascend within its partition");
     let first_key = entries[0].key;
     // The key of a single entry may be long, and no fence would get shorter.
     let prefix = &first_key[..entries[1..].last().map_or(0, |last| common_bytes(first_key, last.key))];

@@ -422,7 +422,7 @@ impl Store {
             purpose,
         );
         if purpose == SweepPurpose::Fold {
-            self.sweep.folded = plan.span().0.to_vec();
+            self.sweep.folded = plan.bounds().0.to_vec();
         }
         Ok(Some(plan))
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! count u32       records in here
-//! span u32        main revision of the last record - that of the first
+//! width u32       main revision of the last record - that of the first
 //! records         back to back (record.rs)
 //! directory       for every record 8 bytes, the last record's first: one number, little endian, of
 //!                 main revision - the first record's   32 bits
@@ -56,7 +56,7 @@ use crate::mvcc::Revision;
 pub(crate) const EXTENT_HEADER_BYTES: usize = 8;
 // The fields of that header.
 const COUNT: Range<usize> = 0..4;
-const SPAN: Range<usize> = 4..EXTENT_HEADER_BYTES;
+const WIDTH: Range<usize> = 4..EXTENT_HEADER_BYTES;
 
 pub(crate) const DIR_ENTRY_BYTES: usize = 8;
 // The fields of a directory entry. The record's offset is in the lowest bits.
@@ -108,7 +108,7 @@ impl Location {
 pub(crate) struct Extent<'v> {
     pub(crate) first: Revision,
     /// The last record's main revision minus the first record's.
-    span: u32,
+    width: u32,
     records: &'v [u8],
     directory: &'v [u8],
 }
@@ -119,14 +119,14 @@ impl<'v> Extent<'v> {
     pub(crate) fn parse(first: Revision, bytes: &'v [u8]) -> Option<Extent<'v>> {
         let (header, rest) = bytes.split_first_chunk::<EXTENT_HEADER_BYTES>()?;
         let count = u32::from_le_bytes(header[COUNT].try_into().expect("four bytes"));
-        let span = u32::from_le_bytes(header[SPAN].try_into().expect("four bytes"));
+        let width = u32::from_le_bytes(header[WIDTH].try_into().expect("four bytes"));
         if count == 0 {
             return None;
         }
         let directory_bytes = (count as usize).checked_mul(DIR_ENTRY_BYTES)?;
         let record_bytes = rest.len().checked_sub(directory_bytes)?;
         let (records, directory) = rest.split_at(record_bytes);
-        Some(Extent { first, span, records, directory })
+        Some(Extent { first, width, records, directory })
     }
 
     /// The open extent, which must not be empty.
@@ -134,7 +134,7 @@ impl<'v> Extent<'v> {
     pub(crate) fn open(first: Revision, records: &'v [u8], directory: &'v [u8]) -> Extent<'v> {
         // The directory is in reverse order.
         let last_entry = directory.first_chunk().map_or(0, |entry| u64::from_le_bytes(*entry));
-        Extent { first, span: main_distance(last_entry), records, directory }
+        Extent { first, width: main_distance(last_entry), records, directory }
     }
 
     #[inline]
@@ -225,16 +225,16 @@ impl<'v> Extent<'v> {
     #[inline]
     fn guess(&self, wanted: u64) -> usize {
         let distance = u64::from(main_distance(wanted));
-        let span = u64::from(self.span);
+        let width = u64::from(self.width);
         let last_index = self.len() as u64 - 1;
         let guess = if distance == 0 {
             // The extents of a large write have only one main revision.
             u64::from(sub_distance(wanted))
-        } else if last_index == span {
+        } else if last_index == width {
             // With one record for each main revision, the guess needs no division.
             distance
         } else {
-            distance * last_index / span.max(1)
+            distance * last_index / width.max(1)
         };
         guess.min(last_index) as usize
     }
@@ -327,8 +327,8 @@ impl<'v> Extent<'v> {
 
         let first_entry = self.entry_at(0);
         let last_entry = self.entry_at(self.len() - 1);
-        if self.span != main_distance(last_entry) || record_offset(first_entry) != 0 {
-            return Err(format!("the extent of {:?} has a wrong span or first offset", self.first));
+        if self.width != main_distance(last_entry) || record_offset(first_entry) != 0 {
+            return Err(format!("the extent of {:?} has a wrong width or first offset", self.first));
         }
         Ok(())
     }
@@ -368,11 +368,11 @@ fn has_same_revision(entry: u64, other: u64) -> bool {
 }
 
 /// Encodes the header of an extent.
-pub(crate) fn header(count: usize, span: u32) -> [u8; EXTENT_HEADER_BYTES] {
+pub(crate) fn header(count: usize, width: u32) -> [u8; EXTENT_HEADER_BYTES] {
     let count = u32::try_from(count).expect("extents have few records");
     let mut header = [0; EXTENT_HEADER_BYTES];
     header[COUNT].copy_from_slice(&count.to_le_bytes());
-    header[SPAN].copy_from_slice(&span.to_le_bytes());
+    header[WIDTH].copy_from_slice(&width.to_le_bytes());
     header
 }
 

@@ -17,8 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 use self::revocable::Direction;
-pub use self::revocable::Revocable;
-pub(crate) use self::revocable::Revocation;
+pub(crate) use self::revocable::{Revocable, Revocation};
 
 /// The largest `TCP_USER_TIMEOUT` that the kernel accepts.
 const MAX_USER_TIMEOUT: Duration = Duration::from_millis(i32::MAX as u64);

@@ -1,7 +1,6 @@
 //! Protobuf fields one at a time, so that repeated ones are counted before being stored. Written tags are below 16.
 
 use api::varint::MAX_BYTES as MAX_VARINT_BYTES;
-use bytes::Bytes;
 use prost::encoding::encoded_len_varint;
 
 use super::DecodeError;

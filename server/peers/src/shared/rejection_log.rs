@@ -6,7 +6,6 @@ use net::front::tls::ConnectError;
 use tracing::warn;
 
 use super::TransportState;
-use crate::Raft;
 use crate::client::Response;
 use crate::error::Error;
 use crate::headers::{self, hex};

@@ -51,7 +51,7 @@ fn build() -> anyhow::Result<PathBuf> {
     cargo.arg("--bin=graven-layer");
     // Selecting a test gives the dependencies the same features as `cargo test` does, so nothing is built twice.
     cargo.arg("--test=architecture");
-    // Cargo sets these variables for the running test. Passing them on would rebuild ring and all that depends on it.
+    // Cargo sets these variables for the running test. Passing them on would rebuild the TLS library and all that depends on it.
     for (name, _) in env::vars_os() {
         if ["CARGO_MANIFEST_", "CARGO_PKG_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             cargo.env_remove(name);

@@ -183,7 +183,9 @@ async fn planted_faults_are_found() -> Result<()> {
         (FreezeFault::LogsOnCallersThread, Resource::Stderr, "/livez?exclude=unknown"),
         (FreezeFault::LivezNeedsQuorum, Resource::AllLinks, "/livez"),
     ] {
-        let case = Case { fault: Some(fault), ..Case::new(resource, 1, 2) };
+        // Only the first loop has the listeners, and with one core it also has the writer.
+        let cores = if fault == FreezeFault::ForgetsListeners { 1 } else { 2 };
+        let case = Case { fault: Some(fault), ..Case::new(resource, 1, cores) };
         let mut is_missed = true;
         for _ in 0..ATTEMPTS {
             let failures = case.run(Duration::from_secs(2)).await?;

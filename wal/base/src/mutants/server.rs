@@ -97,7 +97,7 @@ pub enum CancellationFault {
 
 /// Faults between the event loops.
 ///
-/// A mistake in how loops wake each other, or in the move of a connection.
+/// A mistake in how loops wake each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoopFault {
     /// A loop that is already running is expected to wake further ones.

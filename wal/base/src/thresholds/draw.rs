@@ -14,7 +14,8 @@ const REAL_ONE_IN: u64 = 5;
 pub struct Draw(Arc<DrawState>);
 
 struct DrawState {
-    seed: u64,
+    /// Without one, all thresholds keep their real values.
+    seed: Option<u64>,
     planted: Option<Row>,
     uses: Mutex<BTreeMap<&'static str, Uses>>,
 }
@@ -45,12 +46,17 @@ fn from_environment() -> Option<Draw> {
 impl Draw {
     /// Equal seeds give equal values.
     pub fn new(seed: u64) -> Draw {
-        Draw(Arc::new(DrawState { seed, planted: None, uses: Mutex::default() }))
+        Draw(Arc::new(DrawState { seed: Some(seed), planted: None, uses: Mutex::default() }))
+    }
+
+    /// Only counts the paths.
+    pub fn real() -> Draw {
+        Draw(Arc::new(DrawState { seed: None, planted: None, uses: Mutex::default() }))
     }
 
     /// As [`Draw::new`], and the path behind `row` runs its bug.
     pub fn with_bug(seed: u64, row: Row) -> Draw {
-        Draw(Arc::new(DrawState { seed, planted: Some(row), uses: Mutex::default() }))
+        Draw(Arc::new(DrawState { seed: Some(seed), planted: Some(row), uses: Mutex::default() }))
     }
 
     /// Runs `work` with these values.
@@ -74,7 +80,7 @@ impl Draw {
 
     /// Each power of two in the range is equally likely.
     fn value_of(&self, row: &Row) -> Option<u64> {
-        let choice = mix(mix(self.0.seed) ^ row.hash);
+        let choice = mix(mix(self.0.seed?) ^ row.hash);
         if choice.is_multiple_of(REAL_ONE_IN) {
             return None;
         }

@@ -43,8 +43,10 @@ impl Paths {
             reaching.sort_by_key(|(seed, draw)| (std::cmp::Reverse(draw.uses(**row)), *seed));
             let still_passes = |&&(seed, _): &&(u64, Draw)| {
                 println!("seed {seed} with the bug of {}", row.name);
-                let run = || Draw::with_bug(seed, **row).run(|| passes(seed));
-                catch_unwind(AssertUnwindSafe(run)).unwrap_or(false)
+                let draw = Draw::with_bug(seed, **row);
+                let has_passed = catch_unwind(AssertUnwindSafe(|| draw.run(|| passes(seed)))).unwrap_or(false);
+                // A failure without the bug has another cause.
+                has_passed || !draw.has_reached_bug(**row)
             };
             !reaching.is_empty() && reaching.iter().take(MAX_SEEDS_PER_BUG).all(still_passes)
         };

@@ -18,33 +18,38 @@ use super::{Test, clocks, migrations};
 const SEEDS_PER_CLOCKS: u64 = 6;
 /// The steps of each run. After a few, closing may leave its entries in the log.
 const RUN_STEPS: [usize; 4] = [40, 2, 30, 2];
+const OUTCOMES: [&str; 3] = ["direct load", "repeated large closure", "acknowledgment in a transaction"];
+/// Further seeds run only while a path or a bug is missing.
+const MAX_ROUNDS: u64 = 8;
 
 #[test]
 fn every_path_is_taken_and_its_planted_bug_is_found() {
-    let paths = Paths::default();
-    let mut outcomes = BTreeSet::new();
-    for seed in test_size::seeds(0..sized(24, 150)) {
-        paths.run(seed, || run_seed(seed, &mut outcomes));
+    let (paths, mut outcomes) = (Paths::default(), BTreeSet::new());
+    let seeds = sized(24, 150);
+    test_size::seeds(0..seeds).for_each(|seed| paths.run(seed, || run_seed(seed, &mut outcomes)));
+    if !test_size::has_usual_seeds() {
+        return;
     }
 
     let of_state =
         state::thresholds::TABLE.iter().filter(|row| !state::thresholds::ONLY_IN_SERVER.contains(row));
-    let rows = Vec::from_iter(graven::THRESHOLDS.iter().chain(of_state).copied());
-    let untaken = paths.untaken(&rows);
-    if !test_size::has_usual_seeds() {
-        return;
-    }
+    let mut rows = Vec::from_iter(graven::THRESHOLDS.iter().chain(of_state).copied());
     let passes = |seed| {
         run_seed(seed, &mut BTreeSet::new());
         true
     };
-    assert_eq!(
-        (untaken, paths.undetected(&rows, passes)),
-        (vec![], vec![]),
-        "untaken paths and undetected bugs"
-    );
-    for outcome in ["direct load", "repeated large closure", "acknowledgment in a transaction"] {
-        assert!(outcomes.contains(outcome), "no seed has reached the outcome {outcome:?}");
+    // The store's own thread also compacts, so a seed does not always take the same paths.
+    for round in 1.. {
+        let (untaken, undetected) = (paths.untaken(&rows), paths.undetected(&rows, passes));
+        let missing = Vec::from_iter(OUTCOMES.into_iter().filter(|outcome| !outcomes.contains(outcome)));
+        rows.retain(|row| untaken.contains(&row.name) || undetected.contains(&row.name));
+        if rows.is_empty() && missing.is_empty() {
+            return;
+        }
+        assert!(round < MAX_ROUNDS, "untaken: {untaken:?}, undetected: {undetected:?}, unseen: {missing:?}");
+        for seed in round * seeds..(round + 1) * seeds {
+            paths.run(seed, || run_seed(seed, &mut outcomes));
+        }
     }
 }
 

@@ -6,6 +6,7 @@ mod costs;
 mod exclusive;
 mod pending;
 mod pool;
+mod real_thresholds;
 
 use std::collections::BTreeMap;
 use std::thread;
