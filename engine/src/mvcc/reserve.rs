@@ -21,17 +21,17 @@ pub(crate) struct LongestKeys {
 
 impl LongestKeys {
     pub(crate) fn new(pages: u64, count: u64) -> LongestKeys {
-        LongestKeys { pages: pages.min(record_run_pages(MAX_VALUE_BYTES as u64)), count }
+        LongestKeys { pages: pages.min(record_span_pages(MAX_VALUE_BYTES as u64)), count }
     }
 
     /// A key is in a record, so the longest extent of a store is a bound.
     pub(crate) fn within_extent(extent_bytes: u64) -> LongestKeys {
-        LongestKeys::new(record_run_pages(extent_bytes.saturating_sub(RECORD_OVERHEAD_BYTES)), 0)
+        LongestKeys::new(record_span_pages(extent_bytes.saturating_sub(RECORD_OVERHEAD_BYTES)), 0)
     }
 
     /// `change` is 1 for a new key, 0 for one that may have existed, and -1 for a deleted one.
     fn count(&mut self, key_bytes: u64, change: i64) {
-        let pages = record_run_pages(key_bytes);
+        let pages = record_span_pages(key_bytes);
         if pages > self.pages {
             *self = LongestKeys { pages, count: 0 };
         }
@@ -64,7 +64,7 @@ impl Store {
     #[cold]
     pub(super) fn reserve_for_key(&mut self, key_bytes: u64) {
         if let Some(pages) = &mut self.tree.reserve_mut().longest_key_pages {
-            *pages = record_run_pages(key_bytes).max(*pages);
+            *pages = record_span_pages(key_bytes).max(*pages);
         }
     }
 
@@ -96,8 +96,8 @@ impl Store {
 
     /// The consecutive pages for the deletion of a key, in bytes. It is 0 if one page is enough.
     #[inline]
-    pub fn deletion_run_bytes(key_bytes: u64) -> u64 {
-        bytes(record_run_pages(key_bytes))
+    pub fn deletion_span_bytes(key_bytes: u64) -> u64 {
+        bytes(record_span_pages(key_bytes))
     }
 
     /// Whether the file holds the next checkpoint, and also the deletion of any one key.
@@ -179,7 +179,7 @@ impl Store {
     }
 
     /// Grows the file until [`Store::room_to_delete`] has `bytes`, and prepares it for their records. `run_bytes` is the
-    /// sum of their [`Store::deletion_run_bytes`].
+    /// sum of their [`Store::deletion_span_bytes`].
     pub fn make_room_to_delete(&mut self, bytes: u64, run_bytes: u64) -> Result<Room, Error> {
         self.tree.make_room_to_delete(pages(bytes), pages(run_bytes))
     }
@@ -206,7 +206,7 @@ impl Store {
 }
 
 #[inline]
-fn record_run_pages(key_bytes: u64) -> u64 {
+fn record_span_pages(key_bytes: u64) -> u64 {
     match pages(key_bytes + RECORD_OVERHEAD_BYTES) {
         1 => 0,
         pages => pages,

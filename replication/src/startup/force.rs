@@ -121,6 +121,8 @@ fn find_possible_members(id: u64, log: &InitialState) -> Result<PossibleMembers,
 
 #[cfg(test)]
 mod tests {
+    use entries::Membership;
+
     use super::*;
 
     #[test]

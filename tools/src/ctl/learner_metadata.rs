@@ -1,9 +1,6 @@
 //! The gRPC metadata that Graven's learners and replicas add to etcd's calls.
 
-use std::io::IsTerminal;
-
 use features::diagnosis::age_of_data;
-use futures_util::stream::StreamExt as _;
 use server_base::admin_api::gravenpb::ReplicaFacts;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response};

@@ -29,7 +29,10 @@ impl<'k> KeyBounds<'k> {
     }
 
     fn inside(self, partition: &Partition<'k>) -> KeyBounds<'k> {
-        KeyBounds { start: self.start.max(partition.start), end: self.end.into_iter().chain(partition.end).min() }
+        KeyBounds {
+            start: self.start.max(partition.start),
+            end: self.end.into_iter().chain(partition.end).min(),
+        }
     }
 
     /// The keys that a walk in this direction passes before it reaches `bound`, and the others.
@@ -127,11 +130,13 @@ impl<'v> Contents<'v> {
             return Ok(None);
         }
         let whole = KeyBounds::of(range);
-        let own = whole.within(&partition);
+        let own = whole.inside(&partition);
         let is_empty = |within: KeyBounds<'_>| {
             let (from, to) = bounds(within.start, within.end);
             let (live, shadowing) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
-            Ok::<_, Error>(self.weight_in(&partition, within)? + live.cast_signed() <= shadowing.cast_signed())
+            Ok::<_, Error>(
+                self.weight_in(&partition, within)? + live.cast_signed() <= shadowing.cast_signed(),
+            )
         };
         let (_, ahead) = own.split(key, direction);
         let edge = if direction == Direction::Forward { own.end } else { Some(own.start) };

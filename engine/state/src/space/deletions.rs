@@ -65,7 +65,7 @@ impl WaitingDeletion {
         let contents = store.contents();
         let mut keys = 0;
         let mut run_bytes = 0;
-        let mut add_run = |key: &[u8]| run_bytes += Store::deletion_run_bytes(key.len() as u64);
+        let mut add_run = |key: &[u8]| run_bytes += Store::deletion_span_bytes(key.len() as u64);
         let mut ranges = Vec::new();
         let mut leases = Vec::new();
         for change in changes {

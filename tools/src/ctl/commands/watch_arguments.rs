@@ -2,8 +2,6 @@
 //!
 //! The flag parser removes `--`, so the command is found in the raw arguments. An interactive line keeps its `--`.
 
-use std::os::unix::ffi::OsStringExt;
-
 use crate::cli::{Exit, FlagError, Flags};
 
 pub(super) const BAD_NUMBER: &str = "bad number of arguments";

@@ -103,7 +103,7 @@ fn tree(report: &engine::Report, found: &engine::Inspection) -> Tree {
         live: bucket.live,
         pages: bucket.pages,
         bytes: bucket.bytes,
-        runs: bucket.runs,
+        runs: bucket.spans,
     };
     Tree {
         generation: report.generation,

@@ -44,7 +44,8 @@ impl Paths {
             let still_passes = |&&(seed, _): &&(u64, Draw)| {
                 println!("seed {seed} with the bug of {}", row.name);
                 let draw = Draw::with_bug(seed, **row);
-                let has_passed = catch_unwind(AssertUnwindSafe(|| draw.run(|| passes(seed)))).unwrap_or(false);
+                let has_passed =
+                    catch_unwind(AssertUnwindSafe(|| draw.run(|| passes(seed)))).unwrap_or(false);
                 // A failure without the bug has another cause.
                 has_passed || !draw.has_reached_bug(**row)
             };

@@ -183,10 +183,10 @@ impl Committer {
         let fits_into_file = match write.effect {
             SpaceEffect::Needs => {
                 fault!(CommitFault::AddsWithoutRoom, return true);
-                let is_short = Store::deletion_run_bytes(write.request_bytes) == 0;
+                let is_short = Store::deletion_span_bytes(write.request_bytes) == 0;
                 let longest = if is_short { LongestPut::default() } else { write.longest_put() };
                 // The reserve must grow before it has to hold the deletion of such a key.
-                if Store::deletion_run_bytes(longest.key_bytes) > 0 {
+                if Store::deletion_span_bytes(longest.key_bytes) > 0 {
                     return false;
                 }
                 if longest.bytes > MAX_UNCHECKED_PUT_BYTES.get() {

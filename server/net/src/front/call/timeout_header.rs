@@ -52,7 +52,6 @@ fn to_duration(count: u64, nanos: u64) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
 
     use super::*;
 

@@ -4,7 +4,6 @@ mod report;
 mod show;
 mod terminal;
 
-use std::io::{IsTerminal, Read, Write};
 use std::time::Duration;
 
 use report::{Query, Report};

@@ -3,8 +3,6 @@
 //! Native mode is more lenient: a quoted value may span lines, and a file may omit the last empty line and trailing
 //! empty parts. Interactive input must end every part with an empty line; there, end of input cancels the txn.
 
-use std::io::IsTerminal;
-
 use crate::cli::{Code, Exit, Mode};
 use crate::ctl::commands::input::Lines;
 

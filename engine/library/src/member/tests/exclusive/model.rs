@@ -64,8 +64,8 @@ fn run_seed(seed: u64) {
     let disk = Disk::new(Image::default());
     let dir = memory_dir();
     let mut options =
-        Settings { syncs_writes: seed % 3 == 0, buffers_writes: seed % 3 == 2, ..options_on(&disk) };
-    options.compression = options.compression.enabled(seed % 2 == 0);
+        Settings { syncs_writes: seed.is_multiple_of(3), buffers_writes: seed % 3 == 2, ..options_on(&disk) };
+    options.compression = options.compression.enabled(seed.is_multiple_of(2));
     if seed % 4 >= 2 {
         options.max_changed_bytes = Some(MEMORY_BYTES_FOR_EXTENTS);
     }

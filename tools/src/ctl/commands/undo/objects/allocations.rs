@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use prost::Message as _;
 use serde_json::Value;
 
 use super::object::{Object, items, text};

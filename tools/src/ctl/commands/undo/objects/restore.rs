@@ -16,7 +16,7 @@ use super::namespace::Phase;
 use super::object::Metadata;
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
-use super::{Objects, States, allocations, checks, encrypted, order, port_bitmap, rejected, report, volumes};
+use super::{Objects, States, checks, encrypted, order, port_bitmap, rejected, report, volumes};
 use crate::cli::{Exit, note, printable};
 use crate::ctl::commands::history::Prefix;
 use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, batches};
