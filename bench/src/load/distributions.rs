@@ -129,7 +129,6 @@ pub(super) fn ycsb_hash(number: u64) -> u64 {
 #[cfg(test)]
 mod tests {
 
-
     use super::*;
 
     #[test]

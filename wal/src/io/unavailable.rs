@@ -1,12 +1,13 @@
 //! The errors by which a process cannot reach a file although the file and its disk are fine.
 
-use std::{fmt, io};
+use std::io;
 
 use rustix::io::Errno;
 
 /// The process has no free descriptor, or has lost the permission to use an open store's directory. The call that
 /// failed has changed nothing, and may succeed later.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}: {}", .0, self.remedy())]
 pub struct Unavailable(Errno);
 
 impl Unavailable {
@@ -28,19 +29,14 @@ impl Unavailable {
     pub fn kind(self) -> io::ErrorKind {
         self.0.kind()
     }
-}
 
-impl fmt::Display for Unavailable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let remedy = match self.0 {
+    fn remedy(self) -> &'static str {
+        match self.0 {
             Errno::MFILE => {
                 "the process has no free file descriptor; close files, or raise its limit (ulimit -n)"
             }
             Errno::NFILE => "the system has no free file descriptor; close files, or raise its limit",
             _ => "the process has lost its access to the store's directory; make its user the owner of that",
-        };
-        write!(f, "{}: {remedy}", self.0)
+        }
     }
 }
-
-impl std::error::Error for Unavailable {}

@@ -323,6 +323,7 @@ mod search_tests {
 #[cfg(test)]
 mod tests {
     use super::*;
+
     #[test]
     fn the_searches_share_the_time_and_a_short_run_has_one() {
         let finder = |seconds| Finder { top: 5_000, time: Duration::from_secs(seconds), first_seed: 1 };

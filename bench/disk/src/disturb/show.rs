@@ -1,6 +1,5 @@
 //! Renders the results of the `disturbance` phase as a table and as an HTML section.
 
-
 use bench::measure::Table;
 use bench::measure::report::{Bar, Bars, Figure, Scale, Section};
 use bench::measure::units::{bytes, micros, rounded};

@@ -1,6 +1,5 @@
 //! Undoes what saving and pasting do: encodings, line ends, escapes, quotation, colors, and typographic characters.
 
-
 use bench::measure::Result;
 use server_base::encoding::{Encoding, NotText, UTF_8, decode_lossy};
 

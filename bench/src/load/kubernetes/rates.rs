@@ -1,6 +1,5 @@
 //! The request rates of a control plane. `graven-bench kubernetes` sends them, and `graven-disk` judges a disk by them.
 
-
 use super::resource::Resource;
 use super::{kind, resource};
 use crate::load::manifests::{Manifests, REPLICAS, RUNNING};

@@ -1,6 +1,5 @@
 //! Nodes, their Leases, Events and ConfigMaps.
 
-
 use super::message::Message;
 use super::words::{Digest, Uid, mix, word};
 use super::workload::leaves;

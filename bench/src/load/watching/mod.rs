@@ -20,7 +20,6 @@ mod streams;
 mod tracker;
 mod watch;
 
-
 pub(crate) use flags::{WATCH_LATENCY_RATE, WatchGetArguments, WatchOptions, watch_latency_default};
 pub(super) use get::WatchGet;
 pub(super) use response::Response;

@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-
 use crate::client::{self, Outcome};
 use crate::error::Result;
 use crate::load::driver::Log;
@@ -31,7 +30,10 @@ const EVENTS: u64 = 11;
 
 impl<'b> Response<'b> {
     /// `None` if it is malformed, which is recorded. Fails with the reason if the stream has ended.
-    pub(in crate::load) fn of(event: &client::Event<'b>, log: &mut Log) -> Result<Option<Response<'b>>, String> {
+    pub(in crate::load) fn of(
+        event: &client::Event<'b>,
+        log: &mut Log,
+    ) -> Result<Option<Response<'b>>, String> {
         match event.outcome {
             Outcome::Message(message) => {
                 Ok(Response::read(message).map_err(|why| log.wrong(why, event.at)).ok())
@@ -112,7 +114,7 @@ impl<'b> Event<'b> {
 mod tests {
     use api::etcdserverpb::{ResponseHeader, WatchResponse};
     use api::mvccpb;
-use prost::Message;
+    use prost::Message;
 
     use super::*;
 

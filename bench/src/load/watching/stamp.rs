@@ -1,6 +1,5 @@
 //! The stamp at the start of a watched value, which identifies its put.
 
-
 /// The size of a stamp: the run number and the put number.
 pub(crate) const STAMP_BYTES: usize = 16;
 

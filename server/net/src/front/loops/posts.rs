@@ -22,7 +22,7 @@ impl LoopInbox {
 
 /// One FIFO queue per loop for items of type `P`, usually an enum of the services. Clones share the queues.
 ///
-/// After a post the loop calls [`Services::drain_posts`], which must call [`PostQueue::drain`]. The services own the
+/// After a post the loop calls `Services::drain_posts`, which must call [`PostQueue::drain`]. The services own the
 /// queue, so the front end does not need to know `P`.
 pub struct PostQueue<P> {
     queues: Arc<[LoopQueue<P>]>,
