@@ -315,9 +315,7 @@ mod tests {
         let begin = || LogOpener::begin(&config, Arc::new(wal::OsIo::new()), Position::default());
         drop(begin()?);
 
-        prepare_replay(begin()?, &data_dir, || anyhow::bail!("a duplicate"))
-            .map(drop)
-            .unwrap_err();
+        prepare_replay(begin()?, &data_dir, || anyhow::bail!("a duplicate")).map(drop).unwrap_err();
         assert_eq!(fs::read_to_string(base::files::marker(dir.path()))?, OLD);
         prepare_replay(begin()?, &data_dir, || Ok(()))?;
         assert_ne!(fs::read_to_string(base::files::marker(dir.path()))?, OLD);
