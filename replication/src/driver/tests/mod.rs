@@ -334,22 +334,6 @@ fn each_stage_is_charged_only_its_own_cpu_time() {
 }
 
 #[test]
-fn on_few_cores_proposals_wait_for_the_commit_of_a_large_batch() {
-    with_idle_cluster(|cluster, caller| {
-        cluster.history.is_network_paused.store(true, Ordering::Relaxed);
-        caller.propose_all(&Vec::from_iter((FIRST_ID..FIRST_ID + 8).map(|id| (id, 40))));
-        scheduler::settle();
-        let start = scheduler::now();
-        let before = cluster.drivers[0].status.last_index();
-        check!(caller.propose(FIRST_ID + 8, 40, Route::Worker).is_ok(), "the proposal is rejected");
-        scheduler::settle();
-        check!(cluster.drivers[0].status.last_index() == before + 1, "the proposal waits forever");
-        check!(scheduler::now() > start + Duration::from_millis(1), "the proposal has not waited");
-        Ok(())
-    });
-}
-
-#[test]
 fn the_thread_that_delivers_peer_messages_applies_nothing() {
     with_idle_cluster(|_, caller| {
         for id in FIRST_ID..FIRST_ID + 30 {

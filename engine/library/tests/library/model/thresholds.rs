@@ -4,10 +4,13 @@
 //! planted there. A bug costs a further run of a seed, which is why the histories are short.
 
 use std::collections::BTreeSet;
+use std::sync::mpsc;
+use std::thread;
 
-use base::thresholds::Paths;
+use base::thresholds::{Paths, inherited};
 use graven::Store;
 use harness::test_size::{self, sized};
+use harness::test_support::TIMEOUT;
 use rand::RngExt as _;
 
 use super::features::Features;
@@ -35,8 +38,13 @@ fn every_path_is_taken_and_its_planted_bug_is_found() {
         state::thresholds::TABLE.iter().filter(|row| !state::thresholds::ONLY_IN_SERVER.contains(row));
     let mut rows = Vec::from_iter(graven::THRESHOLDS.iter().chain(of_state).copied());
     let passes = |seed| {
-        run_seed(seed, &mut BTreeSet::new());
-        true
+        // A planted bug may also make the store hang.
+        let (done, is_done) = mpsc::channel();
+        thread::spawn(inherited(move || {
+            run_seed(seed, &mut BTreeSet::new());
+            done.send(())
+        }));
+        is_done.recv_timeout(TIMEOUT).is_ok()
     };
     // The store's own thread also compacts, so a seed does not always take the same paths.
     for round in 1.. {
