@@ -61,13 +61,15 @@ fn a_put_fails_unless_its_value_can_be_read_back() {
 }
 
 #[test]
-fn json_of_another_type_with_the_same_name_is_another_type() {
+fn json_is_known_by_the_name_of_its_type_in_any_module() {
     #[derive(Serialize, Deserialize, Debug)]
     struct Newtype(Option<u8>);
 
     let store = Store::temporary().unwrap();
     let keyspace = store.keyspace("t").unwrap();
-    Table::<u8, Json<crate::Newtype>>::new(keyspace.clone()).put(0, &crate::Newtype(None)).unwrap();
-    let error = Table::<u8, Json<Newtype>>::new(keyspace).get(0).unwrap_err();
+    Table::<u8, Json<crate::Newtype>>::new(keyspace.clone()).put(0, &crate::Newtype(Some(7))).unwrap();
+    let Json(moved) = Table::<u8, Json<Newtype>>::new(keyspace.clone()).get(0).unwrap().unwrap();
+    assert_eq!(moved.0, Some(7));
+    let error = Table::<u8, Json<Shape>>::new(keyspace).get(0).unwrap_err();
     assert!(error.to_string().contains("has the types <u8, Json<crate::Newtype>>, not"), "{error}");
 }

@@ -92,7 +92,7 @@ impl Reads {
             return Ok(None);
         }
         if self.scan_bytes > self.max_memory_bytes.map_or(MAX_SCAN_BYTES.get(), |bytes| bytes / 2) {
-            crossed!(MAX_SCAN_BYTES, *self = Reads::unrecorded());
+            crossed!(MAX_SCAN_BYTES);
             self.convert_scans(view, |scan| Arc::get_mut(&mut scan.keys).is_some())?;
         }
         let keys = Arc::<AtomicU64>::default();
