@@ -78,7 +78,8 @@ async fn a_client_sends_one_hello_whichever_key_exchange_it_prefers() {
     use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
 
     let (dir, ca) = (memory_dir(), TestCa::new());
-    ca.identity("server").write(dir.path(), "server");
+    let identity = ca.identity("server");
+    identity.write(dir.path(), "server");
     let server = start(settings(dir.path(), None));
     // A client has key shares for its first group, and for X25519 if that is a part of it. The first list is Go's.
     let lists = [
@@ -107,6 +108,8 @@ async fn a_client_sends_one_hello_whichever_key_exchange_it_prefers() {
             // The ticket precedes the response.
             stream.write_all(b"GET /name HTTP/1.0\r\n\r\n").await.unwrap();
             within(stream.read_to_end(&mut Vec::new())).await.unwrap();
+            // New files with the same certificate keep the sessions.
+            identity.write(dir.path(), "server");
         }
     }
 }

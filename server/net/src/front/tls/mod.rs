@@ -15,7 +15,7 @@
 //! with etcd's messages, under a rate limit (`handshake.rs`).
 //!
 //! Sessions are resumed only without client certificates, so that a revocation takes effect on the next connection. A
-//! reload invalidates all sessions, because the ticket key belongs to the `ServerConfig`.
+//! new certificate invalidates all sessions, because the ticket key belongs to the `ServerConfig`.
 
 mod certificate_file;
 mod client_hello;
@@ -200,7 +200,10 @@ impl Tls {
         let rules = self.trust.as_ref().map(|trust| trust.rules().expect("`open` has loaded the files"));
         let version = rules.as_ref().map(|rules| rules.version);
         let has_new_rules = std::mem::replace(rules_version, version) != version;
-        if certified.refresh("certificate and key") || has_new_rules {
+        let previous = Arc::clone(certified.value());
+        // Files that were only read again have the same chain, and the key belongs to it.
+        let has_new_chain = certified.refresh("certificate and key") && certified.value().cert != previous.cert;
+        if has_new_chain || has_new_rules {
             match build_configs(&self.settings, certified, rules) {
                 Ok(built) => *config = built,
                 Err(error) => {
