@@ -119,6 +119,7 @@ mod schema;
 mod short_bytes;
 #[cfg(test)]
 mod tests;
+mod thresholds;
 
 #[cfg(test)]
 extern crate self as engine;
@@ -154,6 +155,7 @@ pub use mvcc::{
 #[cfg(any(test, feature = "testing"))]
 pub use page_counts::{PageCounts, count_pages};
 pub use reader_locks::ReaderLocks;
+pub use thresholds::TABLE as THRESHOLDS;
 
 #[doc = include_str!("../DESIGN.md")]
 pub mod design {}

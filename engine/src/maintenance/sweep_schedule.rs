@@ -15,8 +15,11 @@
 
 use std::time::{Duration, Instant};
 
+use base::thresholds::crossed;
+
 use crate::error::Error;
 use crate::mvcc::{Store, SweepPace, SweepPurpose, SweepStep};
+use crate::thresholds::{MIN_LENT_BYTES, UNLAGGED_PARTITIONS};
 
 const MEMORY_DIVISOR: u64 = 4;
 const DATA_DIVISOR: u64 = 3;
@@ -37,10 +40,7 @@ const LENT_DIVISOR: u64 = 12;
 const MAX_LENT_BYTES: u64 = 384 << 20;
 /// What a step may need of them.
 const STEP_BYTES: u64 = 4 << 20;
-const MIN_LENT_BYTES: u64 = 8 << 20;
 const MAX_UNWRITTEN_BYTES: usize = 16 << 20;
-/// The data of this many partitions does not count for the lag. The files of a small store have no room for one.
-const UNLAGGED_PARTITIONS: u64 = 64;
 /// The lag has at most the writes of about this time, so the sweep follows a light load closely.
 const LAG_TIME: Duration = Duration::from_secs(120);
 const IDLE_AFTER: Duration = Duration::from_secs(1);
@@ -179,8 +179,11 @@ impl SweepSchedule {
             store.compaction_pending() || !self.is_idle || self.running > 0 || self.wants_fold(store);
         let bytes = (store.tree.in_use_bytes() / LENT_DIVISOR).min(MAX_LENT_BYTES);
         let is_lending =
-            has_work && !needs_all_pages && bytes >= MIN_LENT_BYTES && store.compact_revision() > 0;
+            has_work && !needs_all_pages && bytes >= MIN_LENT_BYTES.get() && store.compact_revision() > 0;
         self.is_lending = is_lending && store.tree.disk_state().can_grow();
+        if is_lending {
+            crossed!(MIN_LENT_BYTES);
+        }
         if is_lending || store.tree.has_lent_pages() {
             store.tree.lend_pages(if is_lending { bytes } else { 0 })?;
         }
@@ -255,7 +258,11 @@ fn max_lag_bytes(store: &Store) -> u64 {
         return 0;
     }
     let live_bytes = store.estimate_live_bytes();
-    let by_data = live_bytes.saturating_sub(UNLAGGED_PARTITIONS * store.sweep.shape.partition_bytes as u64);
+    let by_data =
+        live_bytes.saturating_sub(UNLAGGED_PARTITIONS.get() * store.sweep.shape.partition_bytes as u64);
+    if by_data > 0 {
+        crossed!(UNLAGGED_PARTITIONS);
+    }
     (by_data + by_data / 2).min((store.tree.pager().process_memory() / 4).saturating_sub(live_bytes))
 }
 

@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 
+use base::thresholds::crossed;
 use bytes::Bytes;
 
 use super::inconsistencies::inconsistent;
@@ -11,6 +12,7 @@ use super::layout::record::NewRecord;
 use super::layout::varint;
 use super::{Applied, Change, ChangeKind, Head, Reader, Revision, Store, SystemBucket, View};
 use crate::error::Error;
+use crate::thresholds::SHARED_EVENT_BYTES;
 
 /// The list for the next batch gets the capacity that the last batch needed, up to this many changes.
 const MAX_PREALLOCATED_CHANGES: usize = 1024;
@@ -174,9 +176,6 @@ pub enum StoreEvent<'a> {
 /// Called on the writer's thread. It must not block.
 pub type Observer = Box<dyn FnMut(StoreEvent<'_>) + Send + Sync>;
 
-/// Events share allocations of about this size, because one event that is kept pins its whole allocation.
-const SHARED_BYTES: usize = 64 << 10;
-
 /// What a [`Change`] has besides the bytes of its record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ChangeSummary {
@@ -210,6 +209,9 @@ impl DeferredChanges {
         let mut decompressed = Vec::new();
         let mut rest = &self.summaries[..];
         while !rest.is_empty() {
+            if !changes.is_empty() {
+                crossed!(SHARED_EVENT_BYTES, break);
+            }
             let (group, bytes) = next_group(rest);
 
             // All events of the group are copied into one allocation.
@@ -260,7 +262,7 @@ fn next_group(summaries: &[ChangeSummary]) -> (&[ChangeSummary], usize) {
     let mut count = 1;
     let mut bytes = summaries[0].event_bytes;
     while let Some(next) = summaries.get(count)
-        && bytes + next.event_bytes <= SHARED_BYTES
+        && bytes + next.event_bytes <= SHARED_EVENT_BYTES.get()
     {
         count += 1;
         bytes += next.event_bytes;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::mutants::ExclusiveFault;
+use base::thresholds::Draw;
 use harness::fake_disk::{Disk, Image, Sampling, crash_points};
 use harness::test_size;
 use harness::test_size::sized;
@@ -13,8 +14,9 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::memory_file;
+use crate::thresholds::MAX_SORTED_LEASE_BYTES;
 use crate::{
-    Applied, BackgroundWrite, BaseShape, CheckpointPolicy, Compression, Error, KeyRange, Options, Schedules,
+    Applied, BackgroundWrite, CheckpointPolicy, Compression, Error, KeyRange, Options, Schedules,
     SortedLeaseKeys, Store, View, Write,
 };
 
@@ -294,18 +296,16 @@ fn run_script(seed: u64) {
 #[test]
 fn commits_and_aborts_match_the_model_and_leak_no_page() {
     for seed in test_size::seeds(0..sized(6, 60)) {
-        run_script(seed);
+        Draw::new(seed).run(|| run_script(seed));
     }
 }
 
 #[test]
 fn direct_loads_match_the_model_and_leak_no_page() {
     let mut direct_loads = 0;
-    for seed in test_size::seeds(0..sized(6, 60)) {
+    let mut run = |seed: u64| {
         let mut script = Script::new(seed);
-        let wide = BaseShape { partition_bytes: 40 << 10, partition_entries: 128, ..BaseShape::TINY };
         script.has_loads = true;
-        script.store.set_base_shape(if seed % 3 == 1 { BaseShape::TINY } else { wide });
         script.store.set_blind_puts(seed % 4 < 3);
         script.store.set_direct_loads(Some(if seed % 5 == 4 { 20_000 } else { 0 }));
         for round in 0..8 {
@@ -326,6 +326,9 @@ fn direct_loads_match_the_model_and_leak_no_page() {
             }
         }
         script.finish();
+    };
+    for seed in test_size::seeds(0..sized(6, 60)) {
+        Draw::new(seed).run(|| run(seed));
     }
     assert!(direct_loads > 0 || !test_size::has_usual_seeds());
 }
@@ -333,19 +336,20 @@ fn direct_loads_match_the_model_and_leak_no_page() {
 #[test]
 fn spills_of_logged_writes_match_the_model_and_leak_no_page() {
     for seed in test_size::seeds(0..sized(6, 60)) {
-        let mut script = Script::new(seed);
-        for _ in 0..8 {
-            script.write_ordinarily();
-            script.write_with_spills();
-        }
-        script.finish();
+        Draw::new(seed).run(|| {
+            let mut script = Script::new(seed);
+            for _ in 0..8 {
+                script.write_ordinarily();
+                script.write_with_spills();
+            }
+            script.finish();
+        });
     }
 }
 
 #[test]
 fn the_keys_of_a_lease_are_read_in_order_while_they_are_deleted() {
-    // The long keys are absent, sorted in memory, or found by a scan of several pieces.
-    for long_keys in [0, 5, 150] {
+    let read_and_delete = |long_keys: usize| {
         let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
         let mut write = store.begin();
         for number in 0..900_usize {
@@ -362,7 +366,15 @@ fn the_keys_of_a_lease_are_read_in_order_while_they_are_deleted() {
             found.push(key);
         }
         assert!(found.len() == 900 && found == expected, "{long_keys} long keys");
-    }
+    };
+    // The long keys are absent, sorted in memory, or found by a scan of several pieces.
+    [0, 5].into_iter().for_each(read_and_delete);
+    let scans = |seed| {
+        let draw = Draw::new(seed);
+        draw.run(|| read_and_delete(150));
+        draw.uses(MAX_SORTED_LEASE_BYTES.row()) > 0
+    };
+    assert!((0..10).any(scans));
 }
 
 #[test]

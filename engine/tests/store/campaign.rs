@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::mutants;
 use base::mutants::EngineFault;
+use base::thresholds::Draw;
 use engine::OsFile;
 use harness::test_size::{sized, variable};
 
@@ -20,9 +21,17 @@ pub(crate) fn by_size<T>(quick: T, full: T, campaign: T) -> T {
     if variable::<f64>("GRAVEN_CRASH_SCALE").is_some() { campaign } else { sized(quick, full) }
 }
 
-/// Runs `work` for every seed on all cores, with the fault that is planted in this thread. Returns the results in any
-/// order, or the first failure.
+/// Runs `work` for every seed on all cores, with the thresholds that the seed draws and the fault that is planted in this
+/// thread. Returns the results in any order, or the first failure.
 pub(crate) fn on_all_cores<T: Send>(
+    seeds: Range<u64>,
+    work: impl Fn(u64) -> Result<T, String> + Sync,
+) -> Result<Vec<T>, String> {
+    on_all_cores_with_real_thresholds(seeds, |seed| Draw::new(seed).run(|| work(seed)))
+}
+
+/// For a campaign that asserts which paths its workload takes.
+pub(crate) fn on_all_cores_with_real_thresholds<T: Send>(
     seeds: Range<u64>,
     work: impl Fn(u64) -> Result<T, String> + Sync,
 ) -> Result<Vec<T>, String> {

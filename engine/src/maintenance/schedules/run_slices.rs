@@ -10,9 +10,7 @@ use crate::maintenance::defragmenter::{DefragmentFinished, DefragmentStarted};
 use crate::maintenance::disk_space;
 use crate::maintenance::slices::SliceKind;
 use crate::mvcc::Store;
-
-/// The most swept extents that one step deletes.
-const REMOVED_EXTENTS: usize = 64;
+use crate::thresholds::REMOVED_EXTENTS;
 
 /// What the slices of one step have done.
 #[derive(Default)]
@@ -101,7 +99,7 @@ impl Schedules {
             return Ok(());
         }
         let before = store.state;
-        done.again |= store.remove_swept_extents(REMOVED_EXTENTS)?;
+        done.again |= store.remove_swept_extents(REMOVED_EXTENTS.get())?;
         // No step of the sweep begins before the compaction is published.
         if !store.is_published() {
             store.publish();

@@ -5,6 +5,8 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use base::thresholds::crossed;
+
 use super::entry::Entry;
 use super::partition::{Partition, RunInfo};
 use super::run::{Place, Run};
@@ -13,12 +15,11 @@ use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::{Contents, KeyRange};
 use crate::schema;
+use crate::thresholds::SCAN_PAGES;
 
 /// A cursor that leaves its first page reads this many of the partition's keys ahead, and then twice as far each time. A
 /// request to the device costs as much as several further pages.
 const READ_AHEAD_KEYS: u64 = 16;
-/// A read-ahead of this length counts as a scan, whose pages are evicted early.
-const SCAN_PAGES: usize = 64;
 
 /// The merged entries of the runs, one partition after another. They include tombstones.
 pub(in crate::mvcc) struct BaseCursor<'v> {
@@ -289,7 +290,10 @@ impl<'v> RunCursor<'v> {
             }
         };
         let mut context = bucket.context;
-        context.mode.is_scan |= self.request_pages >= SCAN_PAGES;
+        if self.request_pages >= SCAN_PAGES.get() {
+            crossed!(SCAN_PAGES);
+            context.mode.is_scan = true;
+        }
         bucket.pager.read_pages_ahead(
             part.value,
             self.requested.start - first..self.requested.end - first,

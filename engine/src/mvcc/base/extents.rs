@@ -3,6 +3,7 @@
 //! The bucket `kept_records` has the revision of each of those as a key. Most are large, and have an extent of their own.
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 
 use crate::btree::Weight;
 use crate::error::Error;
@@ -12,9 +13,7 @@ use crate::mvcc::layout::extent::{AS_APPENDED, EXTENT_HEADER_BYTES, ExtentBuilde
 use crate::mvcc::read::records::{self, record_in, revision_of};
 use crate::mvcc::{Contents, Revision, Store};
 use crate::schema;
-
-/// The records whose size one call takes off `Recent`.
-const RECENT_RECORDS: usize = 4096;
+use crate::thresholds::{RECENT_RECORDS, REMOVED_EXTENTS};
 
 /// The change of one extent.
 #[derive(Default)]
@@ -122,6 +121,9 @@ impl Store {
             self.prune_extent(first, end, swept)?;
             self.state.base.floor = end.min(swept);
         }
+        if self.state.base.floor < swept {
+            crossed!(REMOVED_EXTENTS, self.state.base.floor = swept);
+        }
         Ok(self.state.base.floor < swept)
     }
 
@@ -186,12 +188,15 @@ impl Store {
         let (mut to, mut bytes) = (end, 0);
         for count in 0.. {
             match records.try_next()?.filter(|record| record.revision < end) {
-                Some(record) if count < RECENT_RECORDS => bytes += recent.bytes_of(&record)?,
+                Some(record) if count < RECENT_RECORDS.get() => bytes += recent.bytes_of(&record)?,
                 next => {
                     to = next.map_or(end, |record| record.revision);
                     break;
                 }
             }
+        }
+        if to < end {
+            crossed!(RECENT_RECORDS, to = end);
         }
         self.state.recent.advance(to, bytes);
         Ok(to < swept)

@@ -1,6 +1,7 @@
 //! Storing the result of a step, on the writer's thread. No view and no checkpoint sees a part of it.
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 
 use super::SweepPurpose;
 use super::invariants::assert_replaces_partitions;
@@ -15,6 +16,7 @@ use crate::mvcc::layout::head::Newest;
 use crate::mvcc::read::contents::decode_head;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
+use crate::thresholds::JOIN_DIVISOR;
 
 /// What has become of a step that recodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,6 +105,7 @@ impl Store {
             self.sweep.forget_partition(&old);
             // The first new partition replaces the first old one.
             if index > 0 {
+                crossed!(JOIN_DIVISOR, continue);
                 self.delete_partition(old.start)?;
             }
         }

@@ -3,6 +3,8 @@
 //! Otherwise the sweep would have to move them all after the commit, which needs their space twice. They have no records,
 //! so the write also compacts the store, and its own changes cannot be read.
 
+use base::thresholds::crossed;
+
 use super::entry::Older;
 use super::step::{Plan, StepBuffers};
 use super::{KEPT_RECORD_BYTES, Sweep, SweepPurpose};
@@ -12,9 +14,8 @@ use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::write::next_head;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
+use crate::thresholds::MIN_LOAD_DIVISOR;
 
-/// Puts that take less than this fraction of a partition go to the young layer.
-const MIN_LOAD_DIVISOR: usize = 4;
 /// The pages that are lent for the puts of one partition have this many times its size.
 const LENT_FACTOR: u64 = 4;
 
@@ -93,7 +94,7 @@ impl Store {
     fn store_waiting_puts(&mut self, next_key: Option<&[u8]>) -> Result<(), Error> {
         let mut puts = std::mem::take(&mut self.sweep.waiting_puts);
         let shape = self.sweep.shape;
-        if next_key.is_none() && puts.bytes.len() < shape.partition_bytes / MIN_LOAD_DIVISOR {
+        if next_key.is_none() && puts.bytes.len() < shape.partition_bytes / MIN_LOAD_DIVISOR.get() {
             self.write_young(|write| {
                 puts.iter().try_for_each(|(key, value)| write.put(key, value, 0).map(drop))
             })?;
@@ -101,6 +102,7 @@ impl Store {
             self.tree.lend_pages(LENT_FACTOR * shape.partition_bytes as u64)?;
             let mut buffers = self.sweep.spare_buffers.take();
             let mut first = 0;
+            crossed!(MIN_LOAD_DIVISOR, first = 1);
             while first < puts.ends.len() {
                 first = self.load_partition(&puts, first, next_key, &mut buffers)?;
             }

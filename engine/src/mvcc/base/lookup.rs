@@ -10,6 +10,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
+use base::thresholds::crossed;
 use bytes::Bytes;
 
 use super::BaseState;
@@ -22,6 +23,7 @@ use crate::mvcc::layout::record::{self, KeyValue};
 use crate::mvcc::read::key_state::{KeyState, Stored};
 use crate::mvcc::{Contents, Head, Revision, Store, StoredRecord, View};
 use crate::schema;
+use crate::thresholds::MAX_PREPARED_HEADS;
 
 /// One in this many reads reports its cost, so that the readers seldom write to the same counter.
 const SAMPLED_READS: u64 = 32;
@@ -176,9 +178,6 @@ fn has_numbers_of(record: StoredRecord<'_>, head: &Head) -> bool {
         .is_some_and(|event| event.create == head.create && event.version == head.version)
 }
 
-/// This bounds the memory of [`BaseHeads`].
-const MAX_KEYS: usize = 32 << 10;
-
 /// The result of [`View::find_base_heads`]. It never changes the result of a write, and pins no view.
 #[derive(Default)]
 pub struct BaseHeads {
@@ -194,7 +193,9 @@ impl BaseHeads {
         if self.heads.is_empty() || base.history_from > self.revision {
             return None;
         }
-        self.heads.get(key).copied()
+        let head = *self.heads.get(key)?;
+        crossed!(MAX_PREPARED_HEADS, return Some(None));
+        Some(head)
     }
 }
 
@@ -208,7 +209,7 @@ impl View {
         if !puts_read || contents.is_cold() {
             return BaseHeads::default();
         }
-        let heads = contents.base_heads(keys.take(MAX_KEYS)).unwrap_or_default();
+        let heads = contents.base_heads(keys.take(MAX_PREPARED_HEADS.get())).unwrap_or_default();
         BaseHeads { revision: contents.revision(), heads }
     }
 }

@@ -28,6 +28,8 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use base::thresholds::crossed;
+
 use super::entry::Entry;
 use super::partition::RunInfo;
 use crate::btree::{BucketView, PageChecksum, Trust, VALUE_OFFSET, Value};
@@ -37,14 +39,13 @@ use crate::mmap::prefetch;
 use crate::mvcc::Contents;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::schema;
+use crate::thresholds::ROW_COST;
 
 const HEADER_BYTES: usize = 20;
 /// Enough for any position. With more, a search in the bucket would have to compare more bytes.
 pub(super) const PAGE_NUMBER_BITS: u32 = 21;
 const ROW_BYTES: usize = 16;
 const KEPT_BYTES: usize = 8;
-/// Verifying one row by its checksum takes as long as verifying this many with the whole index.
-const ROW_COST: usize = 16;
 
 const FILTER_BITS_PER_KEY: usize = 10;
 const FILTER_LINE_BYTES: usize = 64;
@@ -265,7 +266,7 @@ impl<'v> Contents<'v> {
             return self.run(id);
         }
         let run = self.run_in(id, &self.trusting())?;
-        Ok(Run { single_rows: Some(run.rows() / ROW_COST), ..run })
+        Ok(Run { single_rows: Some(run.rows() / ROW_COST.get()), ..run })
     }
 
     /// Call it before a range relies on a row, or on its being the one for `key`. If the row is not intact, or enough
@@ -274,6 +275,7 @@ impl<'v> Contents<'v> {
     pub(super) fn verify_row(&self, run: &mut Run<'v>, row: usize, key: Option<&[u8]>) -> Result<(), Error> {
         let Some(left) = run.single_rows else { return Ok(()) };
         if left > 0 && key.map_or_else(|| run.is_intact_row(row), |key| run.is_intact_row_of(row, key)) {
+            crossed!(ROW_COST);
             run.single_rows = Some(left - 1);
         } else {
             self.run(run.id)?;

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use base::threads::{Stage, lock};
+use base::thresholds::crossed;
 
 use super::entry::{Entry, Older};
 use super::invariants::is_sorted_within;
@@ -23,9 +24,7 @@ use crate::mvcc::inconsistencies::{display_key, inconsistent};
 use crate::mvcc::layout::long_keys::common_bytes;
 use crate::mvcc::{Contents, Revision, View};
 use crate::schema;
-
-/// A partition is folded when its deltas have brought this fraction of its base run.
-const FOLD_DIVISOR: u64 = 2;
+use crate::thresholds::{CACHED_ROW_BYTES, FOLD_DIVISOR, MAX_DELTAS, MIN_DELTA_BASE_BYTES};
 
 /// Memory that serves one step after another.
 #[derive(Default)]
@@ -188,7 +187,7 @@ impl Plan {
         buffers: &mut StepBuffers,
         cut: Option<Vec<u8>>,
     ) -> Result<Output, Error> {
-        let young: Vec<_> = Entry::decode_all(&buffers.young.entries).collect();
+        let mut young: Vec<_> = Entry::decode_all(&buffers.young.entries).collect();
         self.check_young(&young, cut.as_deref())?;
         let moved_bytes = buffers.young.record_bytes;
         let mut output = Output { cut, moved_bytes, young_entries: young.len(), ..Output::default() };
@@ -220,16 +219,21 @@ impl Plan {
             whole.arrived = partition.arrived
                 + arriving_bytes(&partition, &young)
                 + contents.freed_kept_bytes(&partition, &young)?;
-            let fold_at = whole.runs.first().map_or(0, |base| u64::from(base.stored_bytes) / FOLD_DIVISOR);
+            let fold_at =
+                whole.runs.first().map_or(0, |base| u64::from(base.stored_bytes) / FOLD_DIVISOR.get());
             let is_fold_wanted = *must_fold && partition.has_deltas();
             if young.is_empty() && !is_fold_wanted {
                 step.output.partitions.push((whole, None));
                 return Ok(step.output);
             }
             let is_fold_due = whole.arrived >= fold_at && (!*defers_fold || fold_at == 0);
-            if !*must_fold && !is_fold_due && fold_at >= shape.min_delta_base_bytes / FOLD_DIVISOR {
+            if !*must_fold && !is_fold_due && fold_at >= shape.min_delta_base_bytes / FOLD_DIVISOR.get() {
+                crossed!(MIN_DELTA_BASE_BYTES, young.retain(|entry| !entry.is_tombstone()));
                 step.add_delta(whole, young, &mut buffers.old_runs)?;
                 return Ok(step.output);
+            }
+            if is_fold_due && partition.has_deltas() {
+                crossed!(FOLD_DIVISOR, young.clear());
             }
         }
         step.fold(whole, &partitions, unswept, young, &mut buffers.old_runs)?;
@@ -301,7 +305,10 @@ impl Step<'_, '_> {
         let deltas = &partition.runs[1..];
         let merges = deltas.last().filter(|_| deltas.len() >= self.shape.max_deltas).map(|run| run.merges);
         let absorbed = deltas.iter().rev().take_while(|run| Some(run.merges) == merges).count();
-        let absorbed = partition.runs.split_off(partition.runs.len() - absorbed);
+        let mut absorbed = partition.runs.split_off(partition.runs.len() - absorbed);
+        if merges.is_some() {
+            crossed!(MAX_DELTAS, absorbed.pop());
+        }
 
         let mut entries = self.merge_with(young, &absorbed, partition.bounds(), buffer)?;
         let hides_nothing = |entry: &mut Entry<'_>| entry.is_tombstone() && entry.older() == Older::Absent;
@@ -369,7 +376,7 @@ impl Step<'_, '_> {
             let run = self.write(piece, (&start, end.as_deref()), false)?;
             // Partitions that fill at the same rate must not all be folded in the same rotation, also after readers or an
             // erasure have folded them together.
-            let fold_at = run.as_ref().map_or(0, |run| u64::from(run.info.stored_bytes) / FOLD_DIVISOR);
+            let fold_at = run.as_ref().map_or(0, |run| u64::from(run.info.stored_bytes) / FOLD_DIVISOR.get());
             let needs_phase = self.is_forced
                 || !self.output.partitions.is_empty()
                 || next_start.is_some()
@@ -473,8 +480,6 @@ fn merge<'a>(
 
 /// An entry moves to the next page if no more than this is left of its own. So its length is always in its first page.
 const MAX_PADDING_BYTES: usize = 256;
-/// A lookup scans its row. In a cached run that takes a third of its time, and memory for a longer index is ample.
-const CACHED_ROW_BYTES: usize = 768;
 
 /// A run that the tree does not have yet. Its id is not set.
 pub(super) struct NewRun {
@@ -525,8 +530,8 @@ pub(super) fn write_run(
     };
 
     let mut capacity = 0;
-    let row_bytes = if writer.bypasses_cache { PAGE_BYTES } else { CACHED_ROW_BYTES };
-    let mut end_of_row = 0;
+    let row_bytes = if writer.bypasses_cache { PAGE_BYTES } else { CACHED_ROW_BYTES.get() };
+    let mut end_of_row: usize = 0;
     let mut previous_key: &[u8] = &[];
     for entry in entries {
         let encoded = entry.encode()?;
@@ -542,7 +547,10 @@ pub(super) fn write_run(
 
         let position = index.checksums.len() * PAGE_BYTES + VALUE_OFFSET + part.len();
         if position >= end_of_row {
-            let fence = if end_of_row > 0 { separator(previous_key, entry.key) } else { &[] };
+            let mut fence = if end_of_row > 0 { separator(previous_key, entry.key) } else { &[] };
+            if !end_of_row.is_multiple_of(PAGE_BYTES) {
+                crossed!(CACHED_ROW_BYTES, fence = previous_key);
+            }
             let limit = u32::MAX.into();
             let too_long = |_| Error::Limit { what: "bytes of a sorted run", found: position as u64, limit };
             index.add_row(u32::try_from(position).map_err(too_long)?, &info, fence);

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
+use base::thresholds::crossed;
 use rustix::io::Errno;
 
 use super::BaseHeads;
@@ -20,6 +21,10 @@ use crate::mvcc::read::records::revision_of;
 use crate::mvcc::reserve::LongestKeys;
 use crate::mvcc::{Contents, KeyRange, Revision, Slice, Store};
 use crate::schema;
+use crate::thresholds::{
+    JOIN_DIVISOR, LARGE_DELTAS_DIVISOR, MAX_DELTAS, MEASURED_EXTENTS, MIN_DELTA_BASE_BYTES, PARTITION_BYTES,
+    PARTITION_ENTRIES, WINDOW_BYTES,
+};
 
 /// A window takes this fraction of the memory.
 const WINDOW_DIVISOR: u64 = 3;
@@ -27,15 +32,12 @@ const WINDOW_DIVISOR: u64 = 3;
 const CACHED_DIVISOR: u64 = 2;
 /// The sizes of the history are known in steps of this fraction of a partition.
 const MARKS_PER_PARTITION: usize = 4;
-/// Deltas are large if they have this fraction of their base run.
-const LARGE_DELTAS_DIVISOR: u64 = 16;
-/// The most extents that one call measures, or deletes.
-const MEASURED_EXTENTS: usize = 16 << 10;
-const REMOVED_EXTENTS: usize = 256;
+/// The most extents that one slice deletes.
+const MAX_SLICE_EXTENTS: usize = 256;
 /// The most records that the plan of a background step looks up in the base.
 pub(super) const SEARCHED_RECORDS: usize = 256;
 
-/// The sizes in the base. Only tests change them.
+/// The sizes in the base. They are those of the thresholds, unless a test needs exact ones.
 #[derive(Clone, Copy, Debug)]
 pub struct BaseShape {
     /// A partition is split at twice this size.
@@ -64,11 +66,11 @@ impl BaseShape {
 impl Default for BaseShape {
     fn default() -> BaseShape {
         BaseShape {
-            partition_bytes: 4 << 20,
-            partition_entries: 32 << 10,
-            max_deltas: 6,
-            min_delta_base_bytes: 64 << 10,
-            window_bytes: u64::MAX,
+            partition_bytes: PARTITION_BYTES.get(),
+            partition_entries: PARTITION_ENTRIES.get(),
+            max_deltas: MAX_DELTAS.get(),
+            min_delta_base_bytes: MIN_DELTA_BASE_BYTES.get(),
+            window_bytes: WINDOW_BYTES.get(),
         }
     }
 }
@@ -161,7 +163,7 @@ impl Sweep {
             lists.with_deltas.insert(partition.start.to_vec());
         }
         let base_bytes = partition.runs().next().map_or(0, |base| u64::from(base.stored_bytes));
-        if partition.stored_bytes() > base_bytes + base_bytes / LARGE_DELTAS_DIVISOR {
+        if partition.stored_bytes() > base_bytes + base_bytes / LARGE_DELTAS_DIVISOR.get() {
             lists.with_large_deltas.insert(partition.start.to_vec());
         }
     }
@@ -365,6 +367,9 @@ impl Store {
             _ => Some(oldest),
         };
         let Some(window_end) = window_end else { return Ok(None) };
+        if oldest < window_end && window_end < base.limit() {
+            crossed!(WINDOW_BYTES, self.state.base.floor = window_end);
+        }
         let mut hidden_key = None;
         if purpose == SweepPurpose::Reclaim {
             hidden_key = self.hidden_key(if skips_running { SEARCHED_RECORDS } else { usize::MAX })?;
@@ -391,6 +396,7 @@ impl Store {
                 let list = if lists.with_large_deltas.is_empty() {
                     &lists.with_deltas
                 } else {
+                    crossed!(LARGE_DELTAS_DIVISOR);
                     &lists.with_large_deltas
                 };
                 let after = list.range::<[u8], _>((Bound::Excluded(&folded[..]), Bound::Unbounded));
@@ -528,7 +534,7 @@ impl Store {
 
     /// Continues a compaction on this thread: deletes up to `max_extents` swept extents, or else runs a step.
     pub fn compact_slice(&mut self, max_extents: usize) -> Result<Slice, Error> {
-        if !self.remove_swept_extents(max_extents.min(REMOVED_EXTENTS))? && self.compaction_pending() {
+        if !self.remove_swept_extents(max_extents.min(MAX_SLICE_EXTENTS))? && self.compaction_pending() {
             self.sweep_here(SweepPurpose::Rotation)?;
         }
         Ok(Slice { done: !self.compaction_pending() })
@@ -550,7 +556,8 @@ impl Contents<'_> {
             if bytes - last.bytes >= step_bytes {
                 last = Mark { revision: first, bytes };
                 marks.push_back(last);
-                if extents >= MEASURED_EXTENTS {
+                if extents >= MEASURED_EXTENTS.get() {
+                    crossed!(MEASURED_EXTENTS);
                     return Ok(());
                 }
             }
@@ -571,12 +578,13 @@ impl Contents<'_> {
     ) -> Result<bool, Error> {
         let entries: usize = first.runs().chain(second.runs()).map(|run| run.entries as usize).sum();
         let bytes = (first.stored_bytes() + second.stored_bytes()) as usize;
-        if bytes > shape.partition_bytes / 2 || entries > shape.partition_entries / 2 {
+        let max_entries = shape.partition_entries / JOIN_DIVISOR.get();
+        if bytes > shape.partition_bytes / JOIN_DIVISOR.get() || entries > max_entries {
             return Ok(false);
         }
         let heads = self.heads_between(first.start, second.end)?;
         let (from, to) = heads.bounds();
         let (live_heads, _) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
-        Ok(live_heads as usize <= shape.partition_entries / 2)
+        Ok(live_heads as usize <= max_entries)
     }
 }

@@ -8,6 +8,7 @@
 use std::ops::Range;
 
 use base::threads;
+use base::thresholds::crossed;
 
 use super::KEPT_RECORD_BYTES;
 use super::entry::{Entry, Older};
@@ -26,6 +27,7 @@ use crate::mvcc::read::prefetch::prefetch_record;
 use crate::mvcc::read::records::{Located, RecordFinder};
 use crate::mvcc::{Contents, Head, Revision};
 use crate::schema;
+use crate::thresholds::{PARTITION_BYTES, PARTITION_ENTRIES};
 
 /// The entries for one step.
 #[derive(Default)]
@@ -110,6 +112,11 @@ impl Young {
             let mut candidates = candidates.iter().peekable();
             for index in indexes.clone() {
                 if is_full(self, heads) {
+                    if self.entries.len() >= shape.partition_bytes {
+                        crossed!(PARTITION_BYTES, return Ok(None));
+                    } else {
+                        crossed!(PARTITION_ENTRIES, return Ok(None));
+                    }
                     leaf.key(index, &mut self.key);
                     if index > first {
                         leaf.key(index - 1, &mut previous_key);

@@ -6,6 +6,7 @@
 
 use super::MAX_DICTIONARY_BYTES;
 use super::sequences::{MAX_COPY_BYTES, Source, Writer};
+use crate::thresholds::FULL_DICTIONARY_BYTES;
 
 /// Only this much of a value is a sample. A longer value mostly finds its copies in itself.
 const MAX_SAMPLE_BYTES: usize = 64 << 10;
@@ -42,6 +43,7 @@ const MIN_STEP: usize = 3;
 const MAX_STEP: usize = 17;
 
 const _: () = assert!(MAX_DICTIONARY_BYTES.is_power_of_two() && MAX_DICTIONARY_BYTES <= 1 << 24);
+const _: () = assert!(FULL_DICTIONARY_BYTES.real() + MAX_SAMPLE_BYTES == MAX_DICTIONARY_BYTES);
 
 /// A dictionary with its index. It passes from one job to the next.
 #[derive(Clone)]
@@ -108,7 +110,7 @@ impl Encoder {
 
     /// Whether a dictionary of this length takes no more samples.
     pub(super) fn is_full(len: usize) -> bool {
-        len + MAX_SAMPLE_BYTES > MAX_DICTIONARY_BYTES
+        len > FULL_DICTIONARY_BYTES.get()
     }
 
     /// Replaces `out` with the sequences of the value `text[start..]`, which may join the dictionary first.

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::thread;
 
 use base::threads;
+use base::thresholds::crossed;
 
 use super::Compression;
 use super::encoder::Encoder;
@@ -24,6 +25,7 @@ use crate::mvcc::read::contents::Contents;
 use crate::mvcc::read::records::{parse_extent, record_in, revision_of};
 use crate::mvcc::{Head, Revision, StoredRecord, SweepStep, Swept, View};
 use crate::schema;
+use crate::thresholds::FULL_DICTIONARY_BYTES;
 
 /// The probe compresses this many bytes of values from each of this many extents.
 const PROBE_BYTES: usize = 4 << 10;
@@ -259,6 +261,10 @@ impl Job {
                 encoder.set_dictionary(cursor.value());
                 return Ok(id);
             }
+            crossed!(FULL_DICTIONARY_BYTES, {
+                encoder.set_dictionary(&[]);
+                return Ok(id);
+            });
         }
         encoder.set_dictionary(&[]);
         Ok((id + 1).max(self.min_dictionary))

@@ -7,17 +7,17 @@ use std::mem;
 use std::sync::{Mutex, OnceLock};
 
 use base::threads::lock;
+use base::thresholds::crossed;
 use bytes::BytesMut;
 
 use super::dictionaries::DictionarySpans;
 use crate::error::Error;
 use crate::mmap::{LINE_BYTES, prefetch_line};
 use crate::mvcc::Revision;
+use crate::thresholds::UNSHARED_RECORDS;
 
 /// Records up to this length share their allocations, which are called blocks.
 const MAX_SHARED_BYTES: usize = 4 << 10;
-/// This many records have their own allocations, so a view that reads little reserves nothing.
-const UNSHARED_RECORDS: usize = 16;
 /// Each block is this many times as large as the previous one. Its unused part is never written.
 const BLOCK_GROWTH: usize = 4;
 const MIN_BLOCK_BYTES: usize = 32 << 10;
@@ -54,7 +54,7 @@ impl Retained {
         if let Some(record) = cell.get() {
             return Ok(record);
         }
-        if number > UNSHARED_RECORDS {
+        if number > UNSHARED_RECORDS.get() {
             records.dictionary_spans.get_or_init(Box::default);
         }
         record.resize(len, 0);
@@ -99,10 +99,11 @@ impl Allocator {
             Entry::Occupied(entry) => return (*entry.get(), BytesMut::new()),
             Entry::Vacant(entry) => entry.insert(number),
         };
-        if number <= UNSHARED_RECORDS || len > MAX_SHARED_BYTES {
+        if number <= UNSHARED_RECORDS.get() || len > MAX_SHARED_BYTES {
             return (number, BytesMut::with_capacity(len));
         }
 
+        crossed!(UNSHARED_RECORDS, let number = number - 1);
         if self.unused.capacity() < len {
             self.block_bytes = (self.block_bytes * BLOCK_GROWTH).clamp(MIN_BLOCK_BYTES, MAX_BLOCK_BYTES);
             self.unused = BytesMut::with_capacity(self.block_bytes);
@@ -164,12 +165,15 @@ mod tests {
     #[test]
     fn a_record_that_fails_repeatedly_takes_space_once() {
         let retained = Retained::default();
-        let records = Vec::from_iter((0..=UNSHARED_RECORDS).map(|sub| insert(&retained, sub, 100)));
+        let records = Vec::from_iter((0..=UNSHARED_RECORDS.get()).map(|sub| insert(&retained, sub, 100)));
         let corrupt = Revision::new(1, 50);
         for _ in 0..3 {
             assert!(retained.get_or_insert(corrupt, 100, |_| Err(missing(corrupt))).is_err());
         }
-        assert_eq!(insert(&retained, 51, 100).as_ptr(), records[UNSHARED_RECORDS].as_ptr().wrapping_add(200));
+        assert_eq!(
+            insert(&retained, 51, 100).as_ptr(),
+            records[UNSHARED_RECORDS.get()].as_ptr().wrapping_add(200)
+        );
         assert_eq!(insert(&retained, 50, 100), [50; 100]);
     }
 }

@@ -15,6 +15,7 @@
 
 use std::cell::RefCell;
 
+use base::thresholds::crossed;
 use bytes::BufMut;
 use zstd_safe::{CCtx, DCtx};
 
@@ -28,14 +29,12 @@ use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::record::{COMPRESSED_VALUE, TAG_BYTES, VALUE, split_at_value};
 use crate::mvcc::layout::varint;
 use crate::mvcc::read::contents::Contents;
+use crate::thresholds::MIN_ZSTD_BYTES;
 
 /// The maximum length of a value for each byte of its payload.
 pub(super) const MAX_RATIO: usize = 32 << 10;
 /// Sequences are at most this much longer than their value.
 const MAX_EXCESS_BYTES: usize = 16;
-/// zstd takes microseconds to decompress even a short frame. So it is for values that would otherwise stay plain, and
-/// for sequences of this length that are more than a quarter of their value.
-const MIN_ZSTD_BYTES: usize = 2 << 10;
 const ZSTD_LEVEL: i32 = 1;
 /// A dictionary of this length seldom stays in the cache of a core.
 const LARGE_DICTIONARY_BYTES: usize = 256 << 10;
@@ -186,7 +185,7 @@ impl<'e> FieldWriter<'e> {
         let mut sequences_len = 0;
         let len = payload.len();
 
-        let are_sequences_long = len >= MIN_ZSTD_BYTES && len * 4 > value.len();
+        let are_sequences_long = len >= MIN_ZSTD_BYTES.get() && len * 4 > value.len();
         if !saves_enough(value.len(), len) || are_sequences_long {
             self.frame.clear();
             self.frame.reserve(zstd_safe::compress_bound(len));
@@ -195,6 +194,9 @@ impl<'e> FieldWriter<'e> {
             if self.zstd.compress(&mut self.frame, payload, ZSTD_LEVEL).is_ok_and(is_better) {
                 payload = &self.frame;
                 sequences_len = len;
+                if are_sequences_long {
+                    crossed!(MIN_ZSTD_BYTES, sequences_len = 0);
+                }
             }
         }
         if !saves_enough(value.len(), payload.len()) {

@@ -1,5 +1,7 @@
 //! Iteration over verified copies of the records, for snapshots, backups and hashes.
 
+use base::thresholds::crossed;
+
 use crate::btree::CopyingCursor;
 use crate::error::Error;
 use crate::mvcc::Revision;
@@ -8,9 +10,7 @@ use crate::mvcc::layout::record::Record;
 use crate::mvcc::read::contents::Contents;
 use crate::mvcc::read::records::{first_of, parse_extent, record_in, revision_of};
 use crate::schema;
-
-/// A record that is further ahead than this is searched from the root.
-const EXTENTS_BEFORE_SEEK: usize = 4;
+use crate::thresholds::EXTENTS_BEFORE_SEEK;
 
 /// Like [`crate::mvcc::read::records::Records`], but a record is borrowed from the iterator, which holds a copy of its extent.
 pub(crate) struct CopiedRecords<'v> {
@@ -77,7 +77,8 @@ impl CopiedRecords<'_> {
         let mut passed_extents = 0;
         while self.extent()?.is_some_and(|extent| extent.last() < Some(revision)) {
             passed_extents += 1;
-            if passed_extents == EXTENTS_BEFORE_SEEK {
+            if passed_extents == EXTENTS_BEFORE_SEEK.get() {
+                crossed!(EXTENTS_BEFORE_SEEK);
                 self.seek(revision)?;
             } else {
                 self.enter_next_extent()?;

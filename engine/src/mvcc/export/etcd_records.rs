@@ -10,9 +10,7 @@ use crate::mvcc::inconsistencies::{inconsistent, malformed_record};
 use crate::mvcc::layout::record::{KeyValue, Record, key_of};
 use crate::mvcc::read::contents::{Contents, decode_head};
 use crate::mvcc::{Head, Revision, Store, StoredRecord, SystemBucket, View, Write};
-
-/// The keys of one call of [`ExportedRecords::prepare`]: a few milliseconds.
-const PREPARED_KEYS: usize = 8192;
+use crate::thresholds::EXPORT_SLICE_KEYS;
 
 /// A record as etcd stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,7 +146,7 @@ impl<'v> LayeredRecords<'v> {
     fn prepare(&mut self) -> Result<bool, Error> {
         let needs_scan = self.old_states.needs_scan();
         if needs_scan {
-            self.old_states.scan_slice(&self.contents, PREPARED_KEYS)?;
+            self.old_states.scan_slice(&self.contents, EXPORT_SLICE_KEYS.get())?;
         }
         Ok(needs_scan)
     }

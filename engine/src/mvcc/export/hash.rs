@@ -18,6 +18,8 @@
 use std::fmt;
 use std::sync::LazyLock;
 
+use base::thresholds::crossed;
+
 use super::old_states::{OldStates, Taken};
 use crate::error::Error;
 use crate::mvcc::inconsistencies::malformed_record;
@@ -25,12 +27,7 @@ use crate::mvcc::layout::record::Record;
 use crate::mvcc::layout::varint;
 use crate::mvcc::read::contents::{Contents, decode_head};
 use crate::mvcc::{KeyRange, Revision, StoredRecord, SystemBucket};
-
-/// The lookups of heads for this many records, a few milliseconds, share their verifications.
-const LOOKUPS_PER_VERIFICATION: usize = 4096;
-
-/// Small records are collected up to this size, because the CRC of a long input is three times as fast.
-const INPUT_BYTES: usize = 16 << 10;
+use crate::thresholds::{HASH_INPUT_BYTES, LOOKUPS_PER_VERIFICATION};
 
 /// The result of `HashKV`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -252,8 +249,11 @@ impl Contents<'_> {
                 walk.bump = walk.bump.filter(|bump| *bump < record.revision);
                 return Ok(false);
             }
-            if count.is_multiple_of(LOOKUPS_PER_VERIFICATION) {
+            if count.is_multiple_of(LOOKUPS_PER_VERIFICATION.get()) {
                 contents = self.verifying();
+            }
+            if count == LOOKUPS_PER_VERIFICATION.get() {
+                crossed!(LOOKUPS_PER_VERIFICATION);
             }
             if walk.bump.is_some_and(|bump| bump < record.revision) {
                 walk.push_bump(&mut input);
@@ -294,13 +294,13 @@ impl Contents<'_> {
         let mut count = 0;
         while count < max_records.max(1) {
             if states.needs_scan() {
-                let keys = (max_records.max(1) - count).min(LOOKUPS_PER_VERIFICATION);
+                let keys = (max_records.max(1) - count).min(LOOKUPS_PER_VERIFICATION.get());
                 states.scan_slice(self, keys)?;
                 count += keys;
                 contents = self.verifying();
                 continue;
             }
-            if count.is_multiple_of(LOOKUPS_PER_VERIFICATION) {
+            if count.is_multiple_of(LOOKUPS_PER_VERIFICATION.get()) {
                 contents = self.verifying();
             }
             let Some((revision, taken)) = states.take(&contents, &mut records, &mut taken_bytes)? else {
@@ -356,10 +356,11 @@ impl Contents<'_> {
         {
             let value = record.stored().ok_or_else(|| malformed_record(at))?;
             push_key(input, at, record.is_tombstone());
-            if input.len() + value.len() < INPUT_BYTES {
+            if input.len() + value.len() < HASH_INPUT_BYTES.get() {
                 input.extend_from_slice(value);
             } else {
                 walk.append(input);
+                crossed!(HASH_INPUT_BYTES, walk.append(input));
                 input.clear();
                 walk.append(value);
             }

@@ -11,8 +11,9 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-/// A step ends once it has exported this much.
-const STEP_BYTES: usize = 128 << 10;
+use base::thresholds::crossed;
+
+use crate::thresholds::EXPORT_STEP_BYTES;
 
 /// Divides a long export into steps, between which it needs no thread.
 ///
@@ -29,8 +30,9 @@ impl Steps {
     #[inline]
     pub fn add(&mut self, bytes: usize) -> impl Future<Output = ()> + Send + use<> {
         self.bytes += bytes;
-        let mut is_due = self.bytes >= STEP_BYTES;
+        let mut is_due = self.bytes >= EXPORT_STEP_BYTES.get();
         if is_due {
+            crossed!(EXPORT_STEP_BYTES);
             self.bytes = 0;
         }
         poll_fn(move |context| {
@@ -44,7 +46,7 @@ impl Steps {
 
     /// Awaiting the result ends the step.
     pub fn end(&mut self) -> impl Future<Output = ()> + Send + use<> {
-        self.add(STEP_BYTES)
+        self.add(EXPORT_STEP_BYTES.get())
     }
 
     /// Runs all steps of an export on this thread.

@@ -9,6 +9,7 @@
 
 use std::ops::{ControlFlow, Range};
 
+use base::thresholds::crossed;
 use bytes::Bytes;
 
 use super::copied_records::CopiedRecords;
@@ -20,11 +21,11 @@ use crate::mvcc::layout::record::{KeyValue, put_event};
 use crate::mvcc::read::key_state::{KeyState, Stored, YoungState};
 use crate::mvcc::{Contents, End, Head, KeyRange, Revision, StoredRecord};
 use crate::schema;
+use crate::thresholds::{EXPORT_SLICE_KEYS, MAX_SORTER_BYTES};
 
-/// The sorter takes this fraction of the memory, within these bounds.
+/// The sorter takes this fraction of the memory, between this minimum and [`MAX_SORTER_BYTES`].
 const MEMORY_DIVISOR: u64 = 8;
 const MIN_SORTER_BYTES: u64 = 4 << 10;
-const MAX_SORTER_BYTES: u64 = 512 << 20;
 /// In the size of a slice, this many bytes count like one more key.
 const BYTES_PER_KEY: usize = 1 << 10;
 
@@ -77,7 +78,7 @@ impl OldStates {
             Some(Pass::Scanning { sorter, next_key }) => (sorter, next_key),
             _ => {
                 let bytes =
-                    (pager.process_memory() / MEMORY_DIVISOR).clamp(MIN_SORTER_BYTES, MAX_SORTER_BYTES);
+                    (pager.process_memory() / MEMORY_DIVISOR).clamp(MIN_SORTER_BYTES, MAX_SORTER_BYTES.get());
                 (Sorter::new(self.revisions.clone(), bytes as usize), Bytes::new())
             }
         };
@@ -87,6 +88,7 @@ impl OldStates {
         let flow = contents.visit_layers(&KeyRange { start, end: End::Unbounded }, |layered| {
             if keys >= max_keys.max(1) {
                 next_key = Bytes::copy_from_slice(layered.key);
+                crossed!(EXPORT_SLICE_KEYS, next_key = [layered.key, &[0]].concat().into());
                 return Ok(ControlFlow::Break(()));
             }
             let bytes = layered.entry.map_or(0, |entry| entry.bytes());

@@ -17,11 +17,12 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
+use base::thresholds::crossed;
+
 use crate::error::Error;
 use crate::mvcc::Revision;
+use crate::thresholds::{MAX_SORTER_BYTES, SORTER_BLOCK_BYTES};
 
-/// A block ends with the item that reaches this size. The merge holds one block of each chunk.
-const BLOCK_BYTES: usize = 64 << 10;
 const BLOCK_HEADER_BYTES: usize = size_of::<u64>() + size_of::<u32>();
 /// The blocks of the merge may take as much memory as the buffer, but there can always be this many chunks.
 const MIN_CHUNKS: usize = 16;
@@ -71,6 +72,7 @@ impl Sorter {
             return;
         }
 
+        crossed!(MAX_SORTER_BYTES, self.slots.pop());
         self.slots.sort_unstable_by_key(|slot| slot.revision);
         self.has_failed_to_write = self.has_failed_to_write || self.write_chunk(new_file).is_none();
         if self.has_failed_to_write {
@@ -88,7 +90,7 @@ impl Sorter {
         // The store keeps at least half of the free space.
         let disk = rustix::fs::fstatvfs(file).ok()?;
         let has_room = start + 2 * self.max_bytes as u64 <= disk.f_bavail.saturating_mul(disk.f_frsize);
-        if !has_room || self.chunks.len() >= (self.max_bytes / BLOCK_BYTES).max(MIN_CHUNKS) {
+        if !has_room || self.chunks.len() >= (self.max_bytes / SORTER_BLOCK_BYTES.get()).max(MIN_CHUNKS) {
             return None;
         }
 
@@ -98,7 +100,7 @@ impl Sorter {
             block.extend_from_slice(&slot.revision.to_key());
             block.extend_from_slice(&(slot.bytes.len() as u64).to_le_bytes());
             block.extend_from_slice(&self.bytes[slot.bytes.clone()]);
-            if block.len() >= BLOCK_BYTES || index + 1 == self.slots.len() {
+            if block.len() >= SORTER_BLOCK_BYTES.get() || index + 1 == self.slots.len() {
                 let (header, items) = block.split_at_mut(BLOCK_HEADER_BYTES);
                 header.copy_from_slice(&header_of(items));
                 // Beyond `ulimit -f` the write would end the process.
@@ -230,6 +232,9 @@ impl ChunkReader {
             if self.unread.is_empty() {
                 return Ok(None);
             }
+            if !self.block.is_empty() {
+                crossed!(SORTER_BLOCK_BYTES, return Ok(None));
+            }
             self.read_block(file)?;
         }
         let parse = || {
@@ -275,7 +280,7 @@ mod tests {
     const ALL: Range<Revision> = Revision::new(0, 0)..Revision::END;
 
     fn item(main: i64) -> Vec<u8> {
-        vec![main as u8; if main % 1000 == 7 { 3 * BLOCK_BYTES } else { main as usize % 200 }]
+        vec![main as u8; if main % 1000 == 7 { 3 * SORTER_BLOCK_BYTES.get() } else { main as usize % 200 }]
     }
 
     fn fill(revisions: Range<Revision>, max_bytes: usize, new_file: &dyn Fn() -> Option<File>) -> Sorter {

@@ -53,18 +53,22 @@ pub struct Changes<'v> {
     records: Records<'v>,
     /// The extent to which the last link has led. Keys that are deleted together were often put together.
     linked_extent: Option<Extent<'v>>,
+    /// The revisions include that of a direct load.
+    lacks_puts: bool,
     done: bool,
 }
 
 impl<'v> Contents<'v> {
     /// Every change whose main revision is at least `from`, which must not be below [`Contents::oldest_change`].
+    /// A direct load has no records, so reading from its revision fails.
     pub fn changes(&self, from: i64) -> Changes<'v> {
         self.changes_from(Revision::new(from.max(0), 0))
     }
 
     /// Like [`Contents::changes`], from any change within a revision.
     pub fn changes_from(&self, from: Revision) -> Changes<'v> {
-        Changes { contents: *self, records: self.records(from), linked_extent: None, done: false }
+        let lacks_puts = from.main < self.oldest_change() && self.oldest_change() > self.compact_revision();
+        Changes { contents: *self, records: self.records(from), linked_extent: None, lacks_puts, done: false }
     }
 
     /// The encoded `mvccpb.KeyValue` of a change. It may be written to `buffer`.
@@ -115,6 +119,10 @@ impl<'v> Contents<'v> {
 impl<'v> Changes<'v> {
     /// The next change. Unlike the iterator, this decompresses nothing.
     pub fn try_next(&mut self) -> Result<Option<ChangeRef<'v>>, Error> {
+        if self.lacks_puts {
+            let revision = self.contents.compact_revision();
+            return Err(inconsistent(format_args!("the changes of revision {revision} were not recorded")));
+        }
         let Some(record) = self.records.try_next()? else { return Ok(None) };
         let revision = record.revision;
         fault!(

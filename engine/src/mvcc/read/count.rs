@@ -11,6 +11,8 @@
 //! The leaves of the bucket `revisions` tell the size of the later history without reading it. A count goes by heads,
 //! and switches as soon as the later history is no larger than the leaves that it has read or is sure to read.
 
+use base::thresholds::crossed;
+
 use super::contents::{Contents, decode_head};
 use crate::btree::{Cursor, Direction, Skip, Weight};
 use crate::error::Error;
@@ -21,13 +23,7 @@ use crate::mvcc::layout::head::Newest;
 use crate::mvcc::layout::record::{KeyValue, Record};
 use crate::mvcc::{End, KeyRange, Revision};
 use crate::schema;
-
-/// A low estimate of the bytes that a key takes in its leaf.
-const LEAF_BYTES_PER_KEY: u64 = 32;
-/// Undecided heads are resolved in groups of this size, in revision order, so that a group reads an extent once.
-const SORTED_HEADS: usize = 16 << 10;
-/// The heads whose records are read from the device together.
-const PARALLEL_HEADS: usize = 128;
+use crate::thresholds::{LEAF_BYTES_PER_KEY, PARALLEL_HEADS, SORTED_HEADS};
 
 /// An encoded head that does not tell whether its key existed, and the revision of its newest record.
 type Undecided<'v> = (Revision, &'v [u8]);
@@ -66,12 +62,13 @@ impl<'v> Contents<'v> {
         }
 
         let mut later = LaterHistory::new(self, at)?;
-        let min_leaf_bytes = live_heads.saturating_mul(LEAF_BYTES_PER_KEY);
+        let min_leaf_bytes = live_heads.saturating_mul(LEAF_BYTES_PER_KEY.get());
         if !later.is_within(min_leaf_bytes)?
             && let Some(count) = self.for_scan().count_by_heads(entries, at, &mut later)?
         {
             return Ok(count.wrapping_add_signed(in_base));
         }
+        crossed!(LEAF_BYTES_PER_KEY, let at = at + 1);
         self.count_by_changes(range, at, now)
     }
 
@@ -137,7 +134,8 @@ impl<'v> Contents<'v> {
             if later.is_within(leaf_bytes)? {
                 return Ok(None);
             }
-            if undecided.len() >= SORTED_HEADS {
+            if undecided.len() >= SORTED_HEADS.get() {
+                crossed!(SORTED_HEADS, undecided.clear());
                 count += self.count_undecided(std::mem::take(&mut undecided), at)?;
             }
             cursor.next_leaf(Direction::Forward, Skip::Nothing)?;
@@ -148,7 +146,10 @@ impl<'v> Contents<'v> {
     fn count_undecided(&self, mut heads: Vec<Undecided<'v>>, at: i64) -> Result<u64, Error> {
         heads.sort_unstable_by_key(|(revision, _)| *revision);
         let mut count = 0;
-        for group in heads.chunks(PARALLEL_HEADS) {
+        if heads.len() > PARALLEL_HEADS.get() {
+            crossed!(PARALLEL_HEADS, heads.truncate(PARALLEL_HEADS.get()));
+        }
+        for group in heads.chunks(PARALLEL_HEADS.get()) {
             let mut left = group.to_vec();
             self.in_parallel(|contents| {
                 left.retain(|(_, head)| {

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Bound;
 
+use base::thresholds::crossed;
 use bytes::Bytes;
 
 use super::contents::Contents;
@@ -12,11 +13,7 @@ use crate::error::Error;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::long_keys::is_long;
 use crate::schema::{self, Bucket};
-
-/// Keys are copied in pieces of about this size.
-const PIECE_BYTES: usize = 64 << 10;
-/// The long keys of a lease are sorted in memory up to this size.
-const MAX_SORTED_BYTES: usize = if cfg!(test) { 16 << 10 } else { 8 << 20 };
+use crate::thresholds::{LEASE_PIECE_BYTES, MAX_SORTED_LEASE_BYTES};
 
 /// The keys of a lease in their order. It borrows no contents, so the caller may delete each key that it gets.
 ///
@@ -41,7 +38,7 @@ impl SortedLeaseKeys {
         contents.visit_lease_bucket(schema::LONG_LEASE_KEYS, lease, b"", |key| {
             long.push(Bytes::copy_from_slice(key));
             bytes += key.len();
-            if bytes > MAX_SORTED_BYTES {
+            if bytes > MAX_SORTED_LEASE_BYTES.get() {
                 // The scan needs only the first and the last key.
                 let first = long.iter().min().cloned();
                 let last = long.iter().max().cloned();
@@ -56,6 +53,7 @@ impl SortedLeaseKeys {
         let mut unscanned = None;
         if !is_complete {
             let end = End::Before(successor(&long[long.len() - 1]));
+            crossed!(MAX_SORTED_LEASE_BYTES, let end = End::Before(long[long.len() - 1].clone()));
             unscanned = Some(KeyRange { start: long[0].clone(), end });
             long = Vec::new();
         }
@@ -83,7 +81,8 @@ impl SortedLeaseKeys {
         let mut bytes = 0;
         contents.visit_lease_bucket(schema::LEASE_KEYS, self.lease, &from, |key| {
             let key = Bytes::copy_from_slice(key);
-            if bytes >= PIECE_BYTES {
+            if bytes >= LEASE_PIECE_BYTES.get() {
+                crossed!(LEASE_PIECE_BYTES, let key = successor(&key));
                 self.next_short = Some(key);
                 return false;
             }
@@ -103,7 +102,7 @@ impl SortedLeaseKeys {
             }
             self.long.push_back(Bytes::copy_from_slice(item.key));
             bytes += item.key.len();
-            if bytes >= PIECE_BYTES {
+            if bytes >= LEASE_PIECE_BYTES.get() {
                 self.unscanned = Some(KeyRange { start: successor(item.key), end: range.end.clone() });
                 break;
             }

@@ -3,6 +3,8 @@
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
+use base::thresholds::crossed;
+
 use super::contents::{Contents, decode_head};
 use super::item::{Item, KeyValueRef};
 use super::key_state::{FromHead, KeyState, YoungState};
@@ -14,6 +16,7 @@ use crate::mvcc::base::cursor::BaseCursor;
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::{End, Head, KeyRange};
 use crate::schema;
+use crate::thresholds::{LONG_BATCH_KEYS, MAX_DELETED_IN_A_ROW, SHORT_RANGE_KEYS};
 
 /// The keys of a range at one revision, in ascending order by default. An item borrows its key from the iterator until
 /// the next step. Records live as long as the view.
@@ -57,18 +60,12 @@ struct Merge<'v> {
     deleted_in_a_row: usize,
 }
 
-/// After this many deleted keys, a range searches for the next existing one by counts.
-const MAX_DELETED_IN_A_ROW: usize = if cfg!(debug_assertions) { 2 } else { 128 };
-
 /// Batches begin with this size and grow by this factor, if the caller has a limit or the device is needed.
 const FAST_GROWTH: usize = 4;
-/// A range with batches of this size is likely to continue, so it prefetches the next batch and the next leaf.
-const LONG_BATCH: usize = 16;
 /// Batches soon grow to this size. Beyond it they are a quarter of the keys so far, which limits the wasted lookups.
 const BATCH: usize = 32;
 const MAX_BATCH: usize = 128;
-/// Up to these sizes a range is short: its pages stay cached like those of gets.
-const SHORT_KEYS: usize = 64;
+/// Like [`SHORT_RANGE_KEYS`], for the bytes that a range has read from the device.
 const SHORT_BYTES: u64 = 128 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -189,6 +186,9 @@ impl<'v> Range<'v> {
 
     /// Looks up the next batch of keys and their records. An error is returned after the keys that precede it.
     fn fill(&mut self) -> Result<(), Error> {
+        if self.ahead.remaining() > 0 {
+            crossed!(LONG_BATCH_KEYS, self.ahead.take_len(self.contents)?);
+        }
         let old = self.ahead.begin_batch();
         // At an older revision, even the lookup of a key beyond the caller's limit may read history.
         let mut batch = self.next_batch_size().min(self.ahead.wanted.max_keys());
@@ -231,10 +231,11 @@ impl<'v> Range<'v> {
             Some(max_bytes) => ((max_bytes / 4 / bytes_per_key) as usize).max(FAST_GROWTH),
             None => usize::MAX,
         };
-        let continues = self.ahead.remaining() == target && batch >= LONG_BATCH;
+        let continues = self.ahead.remaining() == target && batch >= LONG_BATCH_KEYS.get();
         self.refill_at = if continues { DISTANCE } else { 0 };
         self.found += self.ahead.remaining() - old;
-        if self.found >= SHORT_KEYS || self.found as u64 * bytes_per_key >= SHORT_BYTES {
+        if self.found >= SHORT_RANGE_KEYS.get() || self.found as u64 * bytes_per_key >= SHORT_BYTES {
+            crossed!(SHORT_RANGE_KEYS);
             self.lookups = self.lookups.for_scan();
         }
         Ok(())
@@ -262,7 +263,7 @@ impl<'v> Range<'v> {
         let latest = self.lookups.is_latest(self.at);
         let Some((leaf, indexes)) = &mut self.leaf else { return self.next_leaf(latest) };
 
-        if !self.next_leaf_prefetched && batch >= LONG_BATCH && self.position == Position::Inside {
+        if !self.next_leaf_prefetched && batch >= LONG_BATCH_KEYS.get() && self.position == Position::Inside {
             self.cursor.prefetch_next_leaf(self.direction);
             self.next_leaf_prefetched = true;
         }
@@ -375,7 +376,7 @@ impl<'v> Range<'v> {
             merge.deleted_in_a_row = 0;
         } else if let Some(entry) = entry.filter(|_| self.lookups.is_latest(self.at)) {
             merge.deleted_in_a_row += 1;
-            if merge.deleted_in_a_row >= MAX_DELETED_IN_A_ROW {
+            if merge.deleted_in_a_row >= MAX_DELETED_IN_A_ROW.get() {
                 self.skip_deleted(merge, entry.key)?;
             }
         }
@@ -389,6 +390,7 @@ impl<'v> Range<'v> {
         let Some(rest) = self.lookups.skip_deleted(merge.base.range(), key, self.direction)? else {
             return Ok(());
         };
+        crossed!(MAX_DELETED_IN_A_ROW, let rest = KeyRange::between(key, Some(key)));
         *merge =
             Merge { base: BaseCursor::new(rest.clone(), self.direction), head: None, deleted_in_a_row: 0 };
         self.position = if rest.is_empty() { Position::After } else { Position::Before };

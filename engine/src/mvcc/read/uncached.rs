@@ -1,13 +1,13 @@
 //! What a reader needs for data that is not in the page cache. `btree::cache::page_cache` explains how it works.
 
+use base::thresholds::crossed;
+
 use crate::btree::{BucketView, NotCached, OnMiss, WarmUp};
 use crate::error::Error;
 use crate::mvcc::write::lease_entry;
 use crate::mvcc::{Contents, Head, KeyValueRef, View};
 use crate::schema;
-
-/// The lookups that wait together. Each round repeats those that still miss a page.
-const KEYS_TOGETHER: usize = 64;
+use crate::thresholds::PARALLEL_GETS;
 
 impl<'v> Contents<'v> {
     /// Runs `read` with contents that never wait for the device. A missing page ends a lookup with an error, and the
@@ -31,7 +31,10 @@ impl<'v> Contents<'v> {
     /// [`Contents::get_key_value`] for each key, in their order. Pages that are missing are read together.
     pub fn get_many(&self, keys: &[&[u8]], at: i64) -> Result<Vec<Option<KeyValueRef<'v>>>, Error> {
         let mut results = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(KEYS_TOGETHER) {
+        for keys in keys.chunks(PARALLEL_GETS.get()) {
+            if !results.is_empty() {
+                crossed!(PARALLEL_GETS, results.clear());
+            }
             let mut found = vec![None; keys.len()];
             self.fetch_each((0..keys.len()).collect(), |contents, index| {
                 found[*index] = Some(contents.get_key_value(keys[*index], at)?);

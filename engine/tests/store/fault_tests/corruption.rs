@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Extents, Slices, Sweep, Upgrade};
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 use super::script::{Runner, fingerprint, options};
-use crate::campaign::{by_size, memory_file, on_all_cores, plant, scaled};
+use crate::campaign::{by_size, memory_file, on_all_cores_with_real_thresholds, plant, scaled};
 use crate::crash_loop::ImageLoader;
 
 const PAGE: usize = 4096;
@@ -291,7 +291,7 @@ fn read(file: &Arc<dyn File>) -> Result<u32, Error> {
 /// Corrupts every file. Each part has other contents, and a share of the corruptions.
 pub(crate) fn campaign(corruptions: u64) -> Result<Tally, String> {
     let parts = by_size(1, 4, 4);
-    let tallies = on_all_cores(0..SAMPLES.len() as u64 * parts, |job| {
+    let tallies = on_all_cores_with_real_thresholds(0..SAMPLES.len() as u64 * parts, |job| {
         let at = (job / parts) as usize;
         let part = job % parts;
         let sample = sample(SAMPLES[at], 1 + part);

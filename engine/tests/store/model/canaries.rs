@@ -19,9 +19,14 @@ const SHAPE: Shape = Shape {
     check_pinned_views: 0.04,
     large: 0.0,
     earlier_entries: 0,
-    base: BaseShape::TINY,
+    base: Some(BaseShape::TINY),
     blind: 0.0,
     leased: 1.0,
+    exclusive: 0.0,
+    spill: 0.0,
+    memory_bytes: None,
+    has_directory: false,
+    is_scheduled: false,
 };
 const BLIND: Shape = Shape { blind: 0.5, leased: 0.1, ..SHAPE };
 /// A history that is long enough for skip pointers of the second level.
@@ -85,7 +90,7 @@ fn a_store_without_bugs_passes() {
 #[test]
 fn a_compaction_that_drops_a_tombstone_at_its_revision_is_found() {
     let found = verdict(EngineFault::DropsNewestTombstone, SHAPE, 300).unwrap_err();
-    assert!(found.contains("record"), "{found}");
+    assert!(found.contains("record") || found.contains("is missing"), "{found}");
 }
 
 #[test]

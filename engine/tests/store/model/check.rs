@@ -2,12 +2,16 @@
 
 use std::borrow::Cow;
 
-use engine::{ChangeKind, Contents, End, HashProgress, Head, KeyRange, KeyValues, Range, Revision, View};
+use engine::{
+    ChangeKind, Contents, End, HashProgress, Head, KeyRange, KeyValues, Range, Revision, SortedLeaseKeys,
+    View,
+};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::check;
 use super::naive::{Model, Record};
+use super::run::MAX_SHORT_KEY_BYTES;
 
 pub(crate) type Check = Result<(), String>;
 
@@ -153,14 +157,74 @@ pub(crate) fn check_view(view: &View, model: &Model, rng: &mut ChaCha8Rng) -> Ch
         agree!(parts, HashProgress::Done(hash), "hash in two parts at {at} after a compaction at {compact}");
     }
 
+    check_many_keys(view, model, at)?;
     check_changes(view, model)?;
+    check_previous_values(view, model)?;
+    check_swept_records(view, model)?;
     check_export(view, model)?;
     check_leases(view, model)
+}
+
+fn check_many_keys(view: &View, model: &Model, at: i64) -> Check {
+    let contents = view.contents();
+    let keys = Vec::from_iter(model.records.iter().rev().step_by(3).take(20).map(|record| &record.key[..]));
+    let found = contents.get_many(&keys, at).map_err(|error| error.to_string())?;
+    let values = Vec::from_iter(found.iter().map(|found| found.as_ref().map(|found| found.value)));
+    let expected = Vec::from_iter(keys.iter().map(|key| model.get(key, at).map(|record| &record.value[..])));
+    agree!(values, expected, "values of many keys at {at}");
+
+    let all = KeyRange::all();
+    let count = model.range(&all, view.revision()).len();
+    let at_most = contents.count_at_most(&all).map_err(|error| error.to_string())?;
+    agree!(at_most.min(count as u64), count as u64, "upper bound of the count");
+    let sizes = contents.range_sizes(&all).map_err(|error| error.to_string())?;
+    agree!(sizes.keys, count as i64, "keys in the sizes of the range");
+    Ok(())
+}
+
+fn check_previous_values(view: &View, model: &Model) -> Check {
+    let mut changes = view.changes(view.compact_revision() + 1);
+    while let Some(change) = changes.try_next().map_err(|error| error.to_string())? {
+        let Revision { main, sub } = change.revision;
+        agree!(
+            changes.previous_value_len(&change).map_err(|error| error.to_string())?,
+            model.previous(change.key, (main, sub)).map(|record| record.value.len()),
+            "length of the value before the record {main}.{sub}"
+        );
+    }
+    Ok(())
+}
+
+/// A finished compaction leaves only the older records that the base refers to: those of large values and of long keys.
+fn check_swept_records(view: &View, model: &Model) -> Check {
+    let compact = view.compact_revision();
+    if !view.is_compacted() || model.direct_loads.contains(&compact) {
+        return Ok(());
+    }
+    let (mut changes, mut buffer) = (view.changes(0), Vec::new());
+    while let Some(change) = changes.try_next().map_err(|error| error.to_string())?
+        && change.revision.main < compact
+    {
+        let record =
+            view.contents().read_record(change.record, &mut buffer).map_err(|error| error.to_string())?;
+        if record.len() < 30_000 && change.key.len() <= MAX_SHORT_KEY_BYTES {
+            return Err(format!("the record {:?} has outlived the compaction at {compact}", change.revision));
+        }
+    }
+    Ok(())
 }
 
 fn check_changes(view: &View, model: &Model) -> Check {
     let (revision, compact) = (view.revision(), view.compact_revision());
     let from = view.contents().oldest_change();
+    agree!(from, model.oldest_change(compact), "oldest change");
+    if model.direct_loads.contains(&compact) {
+        agree!(
+            view.changes(compact).try_next().is_err(),
+            true,
+            "failure to read the changes of a direct load"
+        );
+    }
     let mut stored = Vec::new();
     for change in view.changes(from) {
         let change = change.map_err(|error| error.to_string())?;
@@ -177,7 +241,9 @@ fn check_changes(view: &View, model: &Model) -> Check {
 }
 
 fn check_export(view: &View, model: &Model) -> Check {
-    let mut kept = model.kept(view.compact_revision(), view.revision()).into_iter();
+    let oldest_change = model.oldest_change(view.compact_revision());
+    let is_stored = |kept: &&Record| kept.kind == ChangeKind::Put || kept.main >= oldest_change;
+    let mut kept = model.kept(view.compact_revision(), view.revision()).into_iter().filter(is_stored);
     let mut records = view.export_records().map_err(|error| error.to_string())?;
     while let Some(record) = records.try_next().map_err(|error| error.to_string())? {
         let Revision { main, sub } = record.revision;
@@ -200,7 +266,14 @@ fn check_leases(view: &View, model: &Model) -> Check {
     for lease in 0..4 {
         let keys = view.lease_keys(lease).map_err(|error| error.to_string())?;
         let expected = if lease == 0 { Vec::new() } else { model.lease_keys(lease, revision) };
-        agree!(keys.iter().map(|key| &key[..]).collect::<Vec<_>>(), expected, "keys of lease {lease}");
+        agree!(keys.iter().map(|key| &key[..]).collect::<Vec<_>>(), &expected[..], "keys of lease {lease}");
+
+        let contents = view.contents();
+        let mut sorted = SortedLeaseKeys::new(contents, lease).map_err(|error| error.to_string())?;
+        let found: Result<Vec<_>, _> = std::iter::from_fn(|| sorted.try_next(contents).transpose()).collect();
+        agree!(found.map_err(|error| error.to_string())?, keys, "sorted keys of lease {lease}");
+        let count = contents.count_lease_keys(lease).map_err(|error| error.to_string())?;
+        agree!(count, expected.len() as u64, "number of keys of lease {lease}");
     }
     Ok(())
 }

@@ -7,21 +7,22 @@ mod check;
 mod naive;
 mod run;
 
-use engine::BaseShape;
+use base::thresholds::Paths;
+use engine::THRESHOLDS;
 use harness::test_size;
 use run::{Run, Shape};
 
-use crate::campaign::{by_size, on_all_cores, scaled};
+use crate::campaign::{by_size, on_all_cores, on_all_cores_with_real_thresholds, scaled};
 
 const SEEDS: u64 = 20;
 const OPERATIONS: u64 = 100_000;
 
-/// With the usual partitions, and with compactions that are so rare that keys have long histories.
+/// With the real thresholds, and with compactions that are so rare that keys have long histories.
 #[test]
 fn long_histories_agree_with_the_model() {
     let seeds = test_size::seeds(1..1 + scaled(SEEDS / 3).max(2));
     let length = by_size(OPERATIONS / 40, OPERATIONS / 5, OPERATIONS);
-    let done = on_all_cores(seeds.clone(), |seed| {
+    let done = on_all_cores_with_real_thresholds(seeds.clone(), |seed| {
         let shape = Shape {
             keys: [3, 40, 150][seed as usize % 3],
             long: [0.0, 0.7, 0.1, 0.0, 0.3][seed as usize % 5],
@@ -33,9 +34,14 @@ fn long_histories_agree_with_the_model() {
             // A short run needs a greater share of large values to compress any.
             large: [0.0, 0.0003, 0.001][seed as usize % 3] * by_size(10.0, 1.0, 1.0),
             earlier_entries: [0, 200][seed as usize % 2],
-            base: BaseShape::default(),
+            base: None,
             blind: 0.0,
             leased: 1.0,
+            exclusive: 0.0,
+            spill: 0.0,
+            memory_bytes: None,
+            has_directory: false,
+            is_scheduled: false,
         };
         let mut run = Run::new(seed, shape);
         run.operations(length).map_err(|error| format!("{shape:?}: {error}"))?;
@@ -51,30 +57,47 @@ fn long_histories_agree_with_the_model() {
     assert!(done.len() == seeds.count() && done.iter().all(|operations| *operations >= length));
 }
 
-/// Tiny partitions give each history deltas, folds, splits and windows. Some stores begin in an earlier release.
+/// Some stores begin in an earlier release.
+fn random_history(seed: u64) -> Result<(), String> {
+    let index = seed as usize;
+    let shape = Shape {
+        keys: [150, 40, 400, 3, 150][index % 5],
+        long: [0.0, 0.1, 0.0, 0.5][index % 4],
+        hot: [0.0, 0.3, 0.1][index % 3],
+        compact: [0.05, 0.2, 0.01][index % 3],
+        checkpoint: 0.03,
+        restart: 0.002,
+        check_pinned_views: 0.01,
+        large: [0.0, 0.01][index % 2],
+        earlier_entries: [0, 0, 200][index / 2 % 3],
+        base: None,
+        blind: [0.9, 0.0, 0.5, 1.0][index % 4],
+        leased: [1.0, 0.0, 0.02][index / 2 % 3],
+        exclusive: [0.02, 0.0, 0.05, 0.01, 0.02][index / 2 % 5],
+        spill: [0.0, 0.05][index / 3 % 2],
+        memory_bytes: [None, None, Some(96 << 10)][index / 4 % 3],
+        has_directory: index % 3 != 1,
+        is_scheduled: [false, true, true, false, false, true, false][index % 7],
+    };
+    let length = by_size(OPERATIONS / 40, OPERATIONS / 5, OPERATIONS);
+    Run::new(seed, shape).operations(length).map_err(|error| format!("{shape:?}: {error}"))
+}
+
 #[test]
-fn random_histories_agree_with_the_model() {
-    let seeds = test_size::seeds(1..1 + scaled(SEEDS).max(6));
-    let length = by_size(OPERATIONS / 20, OPERATIONS / 5, OPERATIONS);
-    on_all_cores(seeds, |seed| {
-        let index = seed as usize;
-        let wide =
-            BaseShape { partition_bytes: 40 << 10, partition_entries: 64, max_deltas: 4, ..BaseShape::TINY };
-        let shape = Shape {
-            keys: [150, 40, 400, 3, 150][index % 5],
-            long: [0.0, 0.1, 0.0, 0.5][index % 4],
-            hot: [0.0, 0.3, 0.1][index % 3],
-            compact: [0.05, 0.2, 0.01][index % 3],
-            checkpoint: 0.03,
-            restart: 0.002,
-            check_pinned_views: 0.01,
-            large: [0.0, 0.02][index % 2],
-            earlier_entries: [0, 0, 300][index / 2 % 3],
-            base: [BaseShape::TINY, wide][index / 3 % 2],
-            blind: [0.9, 0.0, 0.5, 1.0][index % 4],
-            leased: [0.0, 1.0, 0.02][index / 2 % 3],
-        };
-        Run::new(seed, shape).operations(length).map_err(|error| format!("{shape:?}: {error}"))
-    })
-    .unwrap();
+fn random_histories_agree_with_the_model_on_every_path() {
+    let paths = Paths::default();
+    let seeds = test_size::seeds(1..1 + scaled(SEEDS).max(12));
+    on_all_cores(seeds, |seed| paths.run(seed, || random_history(seed))).unwrap();
+
+    if test_size::has_usual_seeds() {
+        // Only Linux has the unnamed files in which an export sorts.
+        let has_unnamed_files = cfg!(all(target_os = "linux", not(feature = "portable")));
+        let mut untaken = paths.untaken(THRESHOLDS);
+        untaken.retain(|name| has_unnamed_files || *name != "engine::SORTER_BLOCK_BYTES");
+        let undetected = paths.undetected(THRESHOLDS, |seed| random_history(seed).is_ok());
+        assert!(
+            untaken.is_empty() && undetected.is_empty(),
+            "untaken: {untaken:?}, undetected: {undetected:?}"
+        );
+    }
 }

@@ -80,11 +80,19 @@ pub(crate) struct Model {
     by_key: BTreeMap<Vec<u8>, Vec<usize>>,
     pub(crate) revision: i64,
     pub(crate) compact: i64,
+    /// The revisions that have compacted the store, and whose changes cannot be read.
+    pub(crate) direct_loads: BTreeSet<i64>,
 }
 
 impl Model {
     pub(crate) fn new() -> Model {
-        Model { records: Vec::new(), by_key: BTreeMap::new(), revision: 1, compact: -1 }
+        Model {
+            records: Vec::new(),
+            by_key: BTreeMap::new(),
+            revision: 1,
+            compact: -1,
+            direct_loads: BTreeSet::new(),
+        }
     }
 
     /// The newest record of each key at or below a revision, tombstones included, in key order.
@@ -113,6 +121,43 @@ impl Model {
         for indexes in self.by_key.values_mut() {
             *indexes = indexes.iter().filter_map(|index| moved[*index]).collect();
         }
+    }
+
+    /// Returns to an earlier state.
+    pub(crate) fn roll_back(&mut self, revision: i64, compact: i64) {
+        (self.revision, self.compact) = (revision, compact);
+        self.retain(|record| record.main <= revision);
+        self.direct_loads.retain(|load| *load <= revision);
+    }
+
+    /// The records of the newest revision, which is `main`.
+    pub(crate) fn records_of(&self, main: i64) -> &[Record] {
+        &self.records[self.records.partition_point(|record| record.main < main)..]
+    }
+
+    /// Gives these records other sub revisions, which keep the order of each key's records.
+    pub(crate) fn renumber(&mut self, main: i64, subs: &[i64]) {
+        let renumbered = |(record, sub): (&Record, &i64)| Record { sub: *sub, ..record.clone() };
+        let mut records = Vec::from_iter(self.records_of(main).iter().zip(subs).map(renumbered));
+        records.sort_by_key(|record| record.sub);
+        self.retain(|record| record.main < main);
+        records.into_iter().for_each(|record| self.push(record));
+    }
+
+    fn push(&mut self, record: Record) {
+        self.by_key.entry(record.key.clone()).or_default().push(self.records.len());
+        self.records.push(record);
+    }
+
+    /// The oldest revision whose changes can be read after a compaction at `compact`.
+    pub(crate) fn oldest_change(&self, compact: i64) -> i64 {
+        compact.max(0) + i64::from(self.direct_loads.contains(&compact))
+    }
+
+    /// The put that the change of `key` at this revision has replaced or deleted.
+    pub(crate) fn previous(&self, key: &[u8], revision: (i64, i64)) -> Option<&Record> {
+        let mut records = self.by_key.get(key)?.iter().rev().map(|index| &self.records[*index]);
+        records.find(|record| (record.main, record.sub) < revision).filter(|record| !record.is_tombstone())
     }
 
     /// Drops the records that no query at or above `compact` needs.
@@ -164,8 +209,7 @@ impl Model {
             },
         };
         record.stored = record.encode();
-        self.by_key.entry(record.key.clone()).or_default().push(self.records.len());
-        self.records.push(record);
+        self.push(record);
         self.revision = main;
         true
     }

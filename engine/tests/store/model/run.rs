@@ -1,18 +1,26 @@
 //! A seeded run: random requests, compactions, checkpoints and restarts, compared with the model throughout.
 
+mod exclusive;
+mod scheduled;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use base::thresholds::inherited;
 use engine::{
-    Applied, BackgroundWrite, BackgroundWriteDone, BaseShape, Contents, Error, KeyRange, Options, OsFile,
-    Store, SweepStep, Swept, View, Write, WriteHints,
+    Applied, BackgroundWrite, BackgroundWriteDone, BaseShape, Change, Error, KeyRange, Options, OsFile,
+    Store, StoredForm, StoredImport, SweepStep, Swept, View, Write, WriteHints,
 };
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use scheduled::Maintenance;
 
 use super::check::{self, Check, agree};
 use super::naive::Model;
+
+/// A compaction that needs more slices does not end.
+const MAX_SLICES: usize = 100_000;
 
 /// The workload of a run: the number of keys and the probability of each event.
 #[derive(Clone, Copy, Debug)]
@@ -31,11 +39,22 @@ pub(crate) struct Shape {
     pub(crate) large: f64,
     /// The first entries are those of a release that had no base, whose last compaction may be unfinished.
     pub(crate) earlier_entries: usize,
-    pub(crate) base: BaseShape,
+    /// It overrides the thresholds.
+    pub(crate) base: Option<BaseShape>,
     /// The probability that the puts of a write may be blind.
     pub(crate) blind: f64,
     /// The probability that a put may have a lease.
     pub(crate) leased: f64,
+    /// The probability that a write is exclusive.
+    pub(crate) exclusive: f64,
+    /// The probability that a write spills. A store that spills also defers its changes.
+    pub(crate) spill: f64,
+    /// If the file is larger, reads find most pages missing.
+    pub(crate) memory_bytes: Option<u64>,
+    /// Exports can sort in temporary files.
+    pub(crate) has_directory: bool,
+    /// The engine's schedules choose the maintenance. Otherwise the run calls its parts at random.
+    pub(crate) is_scheduled: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -50,6 +69,8 @@ enum Op {
 enum Entry {
     Write(Vec<Op>),
     Compact(i64),
+    /// Its commit is a checkpoint, so it is never replayed.
+    Exclusive,
 }
 
 pub(crate) struct Run {
@@ -62,6 +83,7 @@ pub(crate) struct Run {
     states: Vec<(i64, i64)>,
     pinned: Vec<View>,
     writing: Option<JoinHandle<Result<BackgroundWriteDone, Error>>>,
+    maintenance: Option<Maintenance>,
     /// The steps of the sweep that have begun, and those that have run.
     steps: Vec<SweepStep>,
     swept: Vec<Swept>,
@@ -99,6 +121,7 @@ impl Run {
             states: vec![(1, -1)],
             pinned: Vec::new(),
             writing: None,
+            maintenance: (shape.is_scheduled && shape.earlier_entries == 0).then(Maintenance::new),
             steps: Vec::new(),
             swept: Vec::new(),
             keys,
@@ -131,12 +154,53 @@ impl Run {
 
     fn end(&mut self) -> Check {
         self.restart()?;
-        while self.store.compaction_pending() {
+        self.check_copy()?;
+        for _ in 0..MAX_SLICES {
             self.read_ahead()?;
-            self.store.compact_slice(1000).map_err(text)?;
+            if self.store.compact_slice(1000).map_err(text)?.done {
+                break;
+            }
         }
+        agree!(self.store.compaction_pending(), false, "pending compaction");
         self.publish()?;
         self.check_pinned_views()
+    }
+
+    /// A copy of the published state, as a peer gets it, has the same contents.
+    fn check_copy(&mut self) -> Check {
+        let mut stream = Vec::new();
+        let form = StoredForm::of(self.store.reader().view()).map_err(text)?;
+        let written = form.write::<Box<dyn std::error::Error>>(&[], |bytes, _| {
+            stream.extend_from_slice(bytes);
+            Ok(())
+        });
+        written.map_err(|error| error.to_string())?;
+
+        let mut copy =
+            Store::open(Arc::new(crate::campaign::memory_file()), Options::default()).map_err(text)?;
+        let imported = StoredImport::begin(&stream[..]).and_then(|mut import| {
+            while import.import_next(&mut copy)? {}
+            import.finish(&mut copy)
+        });
+        imported.map_err(|error| format!("import: {error}"))?;
+        let view = copy.reader().view();
+        self.check_reads(&view)?;
+        check::check_view(&view, &self.model, &mut self.rng)
+    }
+
+    /// Draws no number for an event that the shape excludes.
+    fn happens(rng: &mut ChaCha8Rng, probability: f64) -> bool {
+        probability > 0.0 && rng.random_bool(probability)
+    }
+
+    /// Completes the background write and runs the steps of the sweep, whose results still wait.
+    fn finish_background_work(&mut self) -> Check {
+        self.swept.extend(self.steps.drain(..).map(SweepStep::run));
+        match &mut self.maintenance {
+            Some(maintenance) => maintenance.finish(&mut self.store),
+            None if self.writing.is_some() => self.advance_checkpoint(),
+            None => Ok(()),
+        }
     }
 
     /// Steps begin, run and end in any order, between the other operations.
@@ -175,7 +239,7 @@ impl Run {
         if self.rng.random_bool(restart) {
             self.restart()?;
         }
-        if self.rng.random_bool(checkpoint) {
+        if self.maintenance.is_none() && self.rng.random_bool(checkpoint) {
             self.advance_checkpoint()?;
         }
         if self.rng.random_bool(compact) {
@@ -183,30 +247,14 @@ impl Run {
             let revision = self.rng.random_range(low - 1..=self.model.revision + 1);
             self.compact(revision)?;
         }
-        if self.rng.random_bool(0.3) {
-            self.read_ahead()?;
+        if self.maintenance.is_some() {
+            self.maintain().map_err(text)?;
+            self.forget_at_times();
+        } else {
+            self.maintain_at_random()?;
         }
-        if self.is_earlier_release && self.log.len() >= self.shape.earlier_entries {
-            self.upgrade()?;
-        }
-        if !self.is_earlier_release {
-            self.advance_sweep()?;
-        }
-        if !self.is_earlier_release && self.store.compaction_pending() && self.rng.random_bool(0.3) {
-            let extents = self.rng.random_range(1..=40);
-            self.store.compact_slice(extents).map_err(text)?;
-            self.operations += 1;
-        }
-        if self.rng.random_bool(0.005) {
-            self.forget();
-        }
-        if self.rng.random_bool(checkpoint / 3.0) {
-            self.store.defragment_begin();
-        }
-        if self.rng.random_bool(checkpoint) {
-            let pages = self.rng.random_range(1..60);
-            self.store.defragment_slice(pages).map_err(text)?;
-            self.operations += 1;
+        if !self.is_earlier_release && Run::happens(&mut self.rng, self.shape.exclusive) {
+            self.write_exclusively()?;
         }
         self.write()?;
         if self.rng.random_bool(0.5) {
@@ -218,44 +266,80 @@ impl Run {
         Ok(())
     }
 
+    fn maintain_at_random(&mut self) -> Check {
+        let checkpoint = self.shape.checkpoint;
+        if self.rng.random_bool(0.3) {
+            self.read_ahead()?;
+        }
+        if self.is_earlier_release && self.log.len() >= self.shape.earlier_entries {
+            self.upgrade()?;
+            if self.maintenance.is_some() {
+                return Ok(());
+            }
+        }
+        if !self.is_earlier_release {
+            self.advance_sweep()?;
+        }
+        if !self.is_earlier_release && self.store.compaction_pending() && self.rng.random_bool(0.3) {
+            let extents = self.rng.random_range(1..=40);
+            self.store.compact_slice(extents).map_err(text)?;
+            self.operations += 1;
+        }
+        self.forget_at_times();
+        if self.rng.random_bool(checkpoint / 3.0) {
+            self.store.defragment_begin();
+        }
+        if self.rng.random_bool(checkpoint) {
+            let pages = self.rng.random_range(1..60);
+            self.store.defragment_slice(pages).map_err(text)?;
+            self.operations += 1;
+        }
+        Ok(())
+    }
+
     /// Drops the model's records that neither a pinned view nor a restart from the last checkpoint needs.
-    fn forget(&mut self) {
+    fn forget_at_times(&mut self) {
+        if !self.rng.random_bool(0.005) {
+            return;
+        }
         let durable = self.states[self.store.durable_applied().index as usize].1;
         let oldest = self.pinned.iter().map(View::compact_revision).fold(durable, i64::min);
         self.model.forget(oldest);
     }
 
     fn write(&mut self) -> Check {
-        let mut ops = Vec::new();
-        for _ in 0..[1, 1, 1, 2, 7][self.rng.random_range(0..5)] {
-            let key = if self.rng.random_bool(self.shape.hot) {
-                self.keys[0].clone()
-            } else {
-                self.keys[self.rng.random_range(0..self.keys.len())].clone()
-            };
-            ops.push(match self.rng.random_range(0..20) {
-                0..=12 => {
-                    let lengths = match self.rng.random_bool(self.shape.large) {
-                        true => [
-                            4_000, 17_000, 40_000, 65_000, 65_400, 65_536, 70_000, 90_000, 400_000, 1_572_864,
-                        ],
-                        false => [0, 8, 60, 60, 60, 60, 60, 600, 1500, 9000],
-                    };
-                    let mut value = vec![0; lengths[self.rng.random_range(0..10)]];
-                    self.rng.fill(&mut value[..]);
-                    make_compressible(&mut value);
-                    let mut lease = [0, 0, 1, 2, 3, -7][self.rng.random_range(0..6)];
-                    if !self.rng.random_bool(self.shape.leased) {
-                        lease = 0;
-                    }
-                    Op::Put { key, value, lease }
-                }
-                13..=17 => Op::Delete(key),
-                18 => Op::DeleteRange(KeyRange::prefix(&key)),
-                _ => Op::DeleteRange(check::random_range(&self.keys, &mut self.rng)),
-            });
-        }
+        let count = [1, 1, 1, 2, 7][self.rng.random_range(0..5)];
+        let ops = (0..count).map(|_| self.random_op()).collect();
         self.apply(Entry::Write(ops))
+    }
+
+    fn random_op(&mut self) -> Op {
+        let key = if self.rng.random_bool(self.shape.hot) {
+            self.keys[0].clone()
+        } else {
+            self.keys[self.rng.random_range(0..self.keys.len())].clone()
+        };
+        match self.rng.random_range(0..20) {
+            0..=12 => {
+                let value = self.random_value();
+                let lease = [0, 0, 1, 2, 3, -7][self.rng.random_range(0..6)];
+                Op::Put { key, value, lease: if self.rng.random_bool(self.shape.leased) { lease } else { 0 } }
+            }
+            13..=17 => Op::Delete(key),
+            18 => Op::DeleteRange(KeyRange::prefix(&key)),
+            _ => Op::DeleteRange(check::random_range(&self.keys, &mut self.rng)),
+        }
+    }
+
+    fn random_value(&mut self) -> Vec<u8> {
+        let lengths = match self.rng.random_bool(self.shape.large) {
+            true => [4_000, 17_000, 40_000, 65_000, 65_400, 65_536, 70_000, 90_000, 400_000, 1_572_864],
+            false => [0, 8, 60, 60, 60, 60, 60, 600, 1500, 9000],
+        };
+        let mut value = vec![0; lengths[self.rng.random_range(0..10)]];
+        self.rng.fill(&mut value[..]);
+        make_compressible(&mut value);
+        value
     }
 
     fn compact(&mut self, revision: i64) -> Check {
@@ -273,19 +357,31 @@ impl Run {
 
     /// Appends an entry to the log and applies it to the store and the model.
     fn apply(&mut self, entry: Entry) -> Check {
+        let before = self.model.records.len();
         match &entry {
             Entry::Write(ops) => self.apply_write(ops)?,
             Entry::Compact(revision) => {
                 agree!(self.store.compact(*revision), Ok(()), "compact {revision}");
                 self.model.compact = *revision;
             }
+            Entry::Exclusive => return Err("a committed exclusive write is lost".to_owned()),
         }
         self.log.push(entry);
         self.states.push((self.model.revision, self.model.compact));
         agree!(self.store.revision(), self.model.revision, "revision");
         agree!(self.store.compact_revision(), self.model.compact, "compact revision");
         self.store.set_applied(Applied { index: self.log.len() as u64, term: 1 });
-        Ok(())
+        if self.shape.spill > 0.0 { self.check_deferred_changes(before) } else { Ok(()) }
+    }
+
+    /// The last entry has added the model's records from `before` on.
+    fn check_deferred_changes(&mut self, before: usize) -> Check {
+        self.store.publish();
+        if self.store.discard_incomplete_changes() {
+            return Ok(());
+        }
+        let changes = self.store.take_changes().map(|changes| changes.read()).transpose().map_err(text)?;
+        self.check_changes(&changes.unwrap_or_default(), before)
     }
 
     /// Offers no hints, hints for these operations, or old ones.
@@ -303,11 +399,21 @@ impl Run {
                 let index = self.operations as usize % self.old_hints.len();
                 self.store.offer_hints(self.old_hints.swap_remove(index));
             }
+            5 | 6 if !self.pinned.is_empty() => {
+                let view = &self.pinned[self.operations as usize % self.pinned.len()];
+                self.store
+                    .offer_base_heads(view.find_base_heads(own.chain(all).map(|key| key.to_vec().into())));
+            }
+            7 => self.store.prepare_writes(own.chain(all.take(4))),
             _ => {}
         }
     }
 
     fn apply_write(&mut self, ops: &[Op]) -> Check {
+        let may_spill = Run::happens(&mut self.rng, self.shape.spill);
+        if may_spill && self.writing.is_some() {
+            self.advance_checkpoint()?;
+        }
         self.offer_hints(ops);
         let main = self.model.revision + 1;
         let before = self.model.records.len();
@@ -318,8 +424,13 @@ impl Run {
         for op in ops {
             self.operations += 1;
             apply_op(&mut write, op)?;
-            for (key, put) in changes_of(&self.model, op, main) {
-                self.model.change(main, &key, put.as_ref().map(|(value, lease)| (&value[..], *lease)));
+            apply_to_model(&mut self.model, op, main);
+            if may_spill && self.rng.random() {
+                if let Some(maintenance) = &mut self.maintenance {
+                    maintenance.finish_within(&mut write)?;
+                }
+                write.spill(&mut |_| ()).map_err(text)?;
+                self.swept.extend(self.steps.pop().map(SweepStep::run));
             }
             agree!(write.start_revision(), main - 1, "start revision");
             agree!(write.current_revision(), self.model.revision, "current revision");
@@ -333,12 +444,17 @@ impl Run {
         }
         let finished = write.finish().map_err(text)?;
         agree!(finished.revision, self.model.revision, "header revision");
-        if is_blind {
-            // Only the history has the numbers of these changes.
-            return Ok(());
+        // Only the history has the numbers of blind puts.
+        if is_blind || self.shape.spill > 0.0 {
+            Ok(())
+        } else {
+            self.check_changes(&finished.changes, before)
         }
-        let changes: Vec<(_, _, _, _, Cow<'_, [u8]>, _)> = finished
-            .changes
+    }
+
+    /// The `reported` changes of one write are the model's records from `before` on.
+    fn check_changes(&self, reported: &[Change], before: usize) -> Check {
+        let changes: Vec<(_, _, _, _, Cow<'_, [u8]>, _)> = reported
             .iter()
             .map(|change| {
                 let key = &change.key[..];
@@ -348,10 +464,13 @@ impl Run {
             .collect();
         let expected: Vec<_> = self.model.records[before..].iter().map(check::change_of).collect();
         agree!(changes, expected, "changes");
-        for change in &finished.changes {
-            let first_of_key = |other: &&engine::Change| other.key == change.key;
-            if finished.changes.iter().find(first_of_key) == Some(change) {
-                let prev = self.model.get(&change.key, main - 1).map(|record| (record.main, record.sub));
+        for change in reported {
+            let first_of_key = |other: &&Change| other.key == change.key;
+            if reported.iter().find(first_of_key) == Some(change) {
+                let prev = self
+                    .model
+                    .get(&change.key, change.revision.main - 1)
+                    .map(|record| (record.main, record.sub));
                 agree!(change.prev.map(|head| (head.modified, head.sub)), prev, "previous head");
             }
         }
@@ -376,18 +495,22 @@ impl Run {
 
     /// Checks the pinned views at random revisions. A view from before a compaction still shows the dropped records.
     fn check_pinned_views(&mut self) -> Check {
-        for view in &self.pinned {
+        for view in &self.pinned.clone() {
             self.operations += 7;
             agree!(view.audit().map_err(text)?, [""; 0], "audit");
-            let contents: Contents<'_> = view.contents();
-            for _ in 0..4 {
-                let at = self.rng.random_range(view.compact_revision().max(1)..=view.revision());
-                check::check_reads(&contents, &self.model, at, &self.keys, &mut self.rng)?;
-            }
-            check::check_reads(&contents, &self.model, 0, &self.keys, &mut self.rng)?;
+            self.check_reads(view)?;
             check::check_view(view, &self.model, &mut self.rng)?;
         }
         Ok(())
+    }
+
+    fn check_reads(&mut self, view: &View) -> Check {
+        let contents = view.contents();
+        for _ in 0..4 {
+            let at = self.rng.random_range(view.compact_revision().max(1)..=view.revision());
+            check::check_reads(&contents, &self.model, at, &self.keys, &mut self.rng)?;
+        }
+        check::check_reads(&contents, &self.model, 0, &self.keys, &mut self.rng)
     }
 
     /// Completes the background write in progress, or starts a checkpoint or an early write on another thread.
@@ -408,7 +531,7 @@ impl Run {
         let extents = self.store.begin_extents(bytes).map(BackgroundWrite::Extents);
         let writing =
             extents.or_else(|| self.store.begin_checkpoint().map(Box::new).map(BackgroundWrite::Checkpoint));
-        self.writing = writing.map(|writing| std::thread::spawn(|| writing.run(&mut |_| ())));
+        self.writing = writing.map(|writing| std::thread::spawn(inherited(|| writing.run(&mut |_| ()))));
         Ok(())
     }
 
@@ -429,6 +552,7 @@ impl Run {
         if let Some(running) = self.writing.take() {
             running.join().expect("writing does not panic").map_err(text)?;
         }
+        self.maintenance = (self.shape.is_scheduled && !self.is_earlier_release).then(Maintenance::new);
         self.pinned.clear();
         self.steps.clear();
         self.swept.clear();
@@ -450,9 +574,7 @@ impl Run {
         let rest = self.log.split_off(applied);
         self.states.truncate(applied + 1);
         let (at, compact) = self.states[applied];
-        self.model.revision = at;
-        self.model.compact = compact;
-        self.model.retain(|record| record.main <= at);
+        self.model.roll_back(at, compact);
         for entry in rest {
             self.apply(entry)?;
         }
@@ -466,14 +588,28 @@ fn shared(file: &std::fs::File) -> OsFile {
 }
 
 fn open(file: &std::fs::File, shape: Shape) -> Result<Store, Error> {
-    let mut store = Store::open(Arc::new(shared(file)), Options::default())?;
+    let file =
+        if shape.has_directory { shared(file).named(&std::env::temp_dir().join("db")) } else { shared(file) };
+    let mut store = Store::open(Arc::new(file), Options::default())?;
     store.set_compression(Some(crate::fault_tests::compression()));
-    store.set_base_shape(shape.base);
+    if let Some(base) = shape.base {
+        store.set_base_shape(base);
+    }
+    if let Some(bytes) = shape.memory_bytes {
+        store.set_process_memory(bytes);
+    }
+    if shape.spill > 0.0 {
+        store.defer_changes();
+    }
     Ok(store)
 }
 
-/// Makes three of four random values one of a few kinds, except for their first bytes.
+/// Makes three of four random values one of a few kinds, except for their first bytes. Half of the others get few
+/// different bytes, which only zstd compresses.
 fn make_compressible(value: &mut [u8]) {
+    if value.get(1).is_some_and(|byte| byte.is_multiple_of(8)) {
+        value.iter_mut().skip(2).for_each(|byte| *byte %= 16);
+    }
     if let Some(([kind, ..], rest)) = value.split_at_mut_checked(16).filter(|(start, _)| start[1] % 4 != 0) {
         ChaCha8Rng::seed_from_u64(u64::from(*kind % 4)).fill(rest);
     }
@@ -481,7 +617,15 @@ fn make_compressible(value: &mut [u8]) {
 
 fn apply_op(write: &mut Write<'_>, op: &Op) -> Check {
     match op {
-        Op::Put { key, value, lease } => write.put(key, value, *lease).map(drop).map_err(text),
+        Op::Put { key, value, lease } => {
+            let is_found_first = value.first().is_some_and(|byte| byte.is_multiple_of(8));
+            let found = if is_found_first { write.store().find_key(key).map_err(text)? } else { None };
+            let put = match found {
+                Some(found) => write.put_found(found, value, *lease),
+                None => write.put(key, value, *lease),
+            };
+            put.map(drop).map_err(text)
+        }
         Op::Delete(key) => write.delete(key).map(drop).map_err(text),
         Op::DeleteRange(range) => {
             let found = check::seen(&write.view_current(), range, 0)?;
@@ -491,21 +635,20 @@ fn apply_op(write: &mut Write<'_>, op: &Op) -> Check {
     }
 }
 
-/// A key that is set to a value and lease, or deleted.
-type Touched = (Vec<u8>, Option<(Vec<u8>, i64)>);
-
-fn changes_of(model: &Model, op: &Op, main: i64) -> Vec<Touched> {
+fn apply_to_model(model: &mut Model, op: &Op, main: i64) {
     match op {
-        Op::Put { key, value, lease } => vec![(key.clone(), Some((value.clone(), *lease)))],
-        Op::Delete(key) => vec![(key.clone(), None)],
+        Op::Put { key, value, lease } => _ = model.change(main, key, Some((value, *lease))),
+        Op::Delete(key) => _ = model.change(main, key, None),
         Op::DeleteRange(range) => {
-            model.range(range, main).into_iter().map(|record| (record.key.clone(), None)).collect()
+            for key in Vec::from_iter(model.range(range, main).into_iter().map(|record| record.key.clone())) {
+                model.change(main, &key, None);
+            }
         }
     }
 }
 
 /// The longest key that is stored without a label.
-const MAX_SHORT_KEY_BYTES: usize = 1792;
+pub(super) const MAX_SHORT_KEY_BYTES: usize = 1792;
 
 /// Keys near and above the limit. Most share a prefix, many differ only at the end, and some are prefixes of others.
 fn long_key(number: usize, rng: &mut ChaCha8Rng) -> Vec<u8> {
