@@ -126,7 +126,7 @@ extern crate self as engine;
 
 #[cfg(feature = "testing")]
 pub use btree::add_repeated_bytes;
-pub use btree::{
+pub use btree::{FileGrowth, Zeroing, ZeroingDone, 
     BucketReport, Defragment, ExpiryCause, Finding, Holes, NotCached, Options, PinnedFile, Report, Room,
     ScrubCursor, ScrubProgress, ViewPriority, WarmUp, WriteSettings, take_repeated_bytes,
 };

@@ -32,11 +32,11 @@ pub use cache::warm_up::WarmUp;
 pub(crate) use check::check;
 pub(crate) use check::check_with;
 pub use check::{BucketReport, Finding, Holes, Report};
-pub(crate) use checkpoint::early_values::{EarlyWrite, EarlyWriteDone};
+pub use checkpoint::chunk_writer::WriteSettings;
+pub(crate) use checkpoint::early_write::{EarlyWrite, EarlyWriteDone};
 pub(crate) use checkpoint::meta::{
     Meta, decode_both as decode_meta_pages, mapped_bytes, newest as newest_meta,
 };
-pub use checkpoint::page_writer::WriteSettings;
 pub(crate) use checkpoint::{Checkpoint, CheckpointDone};
 pub(crate) use page::{Page, SpanRef, Value};
 pub(crate) use pager::Pager;
@@ -53,8 +53,9 @@ pub(crate) use search::descent::Descent;
 pub(crate) use search::read::{BucketView, Floor, ReadTxn};
 pub(crate) use search::span_table::ValidSpans;
 pub use space::defragment::Defragment;
-pub use space::disk_state::Room;
 pub(crate) use space::disk_state::{DiskState, EXTENT_PAGES};
+pub use space::disk_state::{FileGrowth, Room};
+pub use space::erasure::{Zeroing, ZeroingDone};
 pub(crate) use space::lent_pages::{IoBuffer, NewValue, ValueWriter, pages_of};
 pub(crate) use tail::OpenBytes;
 pub(crate) use tree::Tree;

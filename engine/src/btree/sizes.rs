@@ -81,7 +81,12 @@ impl Tree {
         bytes(self.pages.file.awaiting_checkpoint())
     }
 
-    /// Bytes of the file that are free for the dirty pages, including the space that an early write is filling.
+    /// [`Tree::free_bytes`], and the space that an early write is filling.
+    pub(crate) fn bytes_for_dirty_pages(&self) -> u64 {
+        bytes(self.free_pages() + self.pages.pinned_pages())
+    }
+
+    /// Bytes of the file that are free for [`Tree::bytes_to_write`].
     pub(crate) fn free_bytes(&self) -> u64 {
         bytes(self.free_pages())
     }

@@ -17,7 +17,6 @@ use crate::error::Error;
 use crate::mmap::{ArenaSlot, OpenSpan, SlotRange};
 use crate::schema::Bucket;
 
-use super::checkpoint::early_values::Origin;
 use super::page::ArenaSpan;
 use super::page::span::{self, SPAN_HEADER_BYTES};
 use super::pager::Pager;
@@ -132,7 +131,7 @@ impl Tree {
     ) -> Result<(), Error> {
         assert!(self.open.is_none(), "one value is open at a time");
         self.check_usable()?;
-        let slots = SlotRange::new(self.pages.alloc_span(pages)?, pages);
+        let slots = SlotRange::new(self.pages.alloc_open_span(pages)?, pages);
         // SAFETY: the slots were just allocated.
         let span = unsafe { self.pages.arena().open(slots, SPAN_HEADER_BYTES + head_bytes) };
         self.open = Some(OpenValue { key, weight, head_bytes, span });
@@ -175,6 +174,6 @@ impl Tree {
             self.pages.retire_slots(SlotRange::new(slots.first + used_pages, slots.pages - used_pages));
         }
         let span = ArenaSpan { first: slots.first, len };
-        self.put_span(&Descent::unknown(bucket, &key), span, weight, Origin::Appended)
+        self.put_span(&Descent::unknown(bucket, &key), span, weight)
     }
 }

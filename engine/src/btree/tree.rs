@@ -5,10 +5,10 @@ use std::sync::Arc;
 use base::mutants::fault;
 
 use super::address_space::{self, MapGrowth};
-use super::checkpoint::early_values::EarlyValues;
 use super::checkpoint::meta::{self, FileState, META_PAGE_COUNT, Meta};
 use super::checkpoint::state::Checkpoints;
 use super::checkpoint::swap::Swap;
+use super::checkpoint::waiting_values::WaitingValues;
 use super::pager::{Pager, new_buffer};
 use super::path::Path;
 use super::search::cached_positions::CachedPositions;
@@ -51,7 +51,7 @@ pub(crate) struct Tree {
     pub(super) checkpoints: Checkpoints,
     /// The work that remains from the last checkpoint.
     pub(super) swap: Option<Swap>,
-    pub(super) early: EarlyValues,
+    pub(super) waiting: WaitingValues,
     pub(super) lent: Arc<LentPages>,
     pub(super) defragmentation: Defragmentation,
     pub(super) reserve: Reserve,
@@ -134,7 +134,7 @@ impl Tree {
             positions: CachedPositions::default(),
             checkpoints: Checkpoints::new(durable, stored_in, other_meta),
             swap: None,
-            early: EarlyValues::default(),
+            waiting: WaitingValues::default(),
             lent: Arc::default(),
             defragmentation: Defragmentation::default(),
             reserve: Reserve::default(),

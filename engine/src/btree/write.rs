@@ -7,7 +7,6 @@
 use base::mutants::fault;
 
 use super::balance::{Place, needs_rebalancing};
-use super::checkpoint::early_values::Origin;
 use super::page::build::Entry;
 use super::page::span::{self, SPAN_HEADER_BYTES};
 use super::page::{ArenaSpan, FileSpan, SpanRef, ValueWord, edit};
@@ -42,7 +41,7 @@ impl Tree {
         check_limit("value length", value.len(), MAX_VALUE_BYTES)?;
         if descent.key.len() + value.len() > MAX_INLINE_BYTES {
             let span = self.write_span(value)?;
-            return self.put_span(descent, span, weight, Origin::Other);
+            return self.put_span(descent, span, weight);
         }
         self.put_cell(descent, ValueWord::inline(value.len(), weight), value)
     }
@@ -53,9 +52,8 @@ impl Tree {
         descent: &Descent<'_>,
         span: ArenaSpan,
         weight: Weight,
-        origin: Origin,
     ) -> Result<(), Error> {
-        self.early.queue(descent.bucket, descent.key.to_vec(), span, origin);
+        self.count_waiting(descent.bucket, span);
         self.put_cell(descent, ValueWord::in_span(weight), &SpanRef::Arena(span).encode())
     }
 
@@ -226,12 +224,7 @@ impl Tree {
     /// Retires a span that the working state no longer refers to.
     pub(super) fn retire_span(&mut self, span: SpanRef) -> Result<(), Error> {
         match span {
-            SpanRef::Arena(span) => {
-                let is_deferred = self.early.defer_retirement(span.first);
-                if !is_deferred {
-                    self.pages.retire_slots(span.slots());
-                }
-            }
+            SpanRef::Arena(span) => self.pages.retire_slots(span.slots()),
             SpanRef::File(span) => {
                 let generation = self.pager.span_generation(span)?;
                 self.pages.retire_file_pages(span.range(), generation);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::btree::DiskState;
 use crate::error::Error;
-use crate::mvcc::{ExtentWrite, Store};
+use crate::mvcc::{BackgroundWrite, Store};
 
 /// The time between two attempts to grow a file that found no space.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ impl GrowthSchedule {
         store: &mut Store,
         now: Instant,
         is_defragmenting: bool,
-    ) -> Option<ExtentWrite> {
+    ) -> Option<BackgroundWrite> {
         let tree = &store.tree;
         if tree.is_reclaiming() {
             return None;
@@ -55,10 +55,10 @@ impl GrowthSchedule {
             return None;
         }
 
-        let write = store.begin_growth()?;
+        let growth = store.tree.begin_growth()?;
         self.retry_at = now + RETRY_INTERVAL;
         self.running = Some(state);
-        Some(write)
+        Some(BackgroundWrite::Growth(Box::new(growth)))
     }
 
     /// Whether an attempt comes before a checkpoint that is due. Steady writes to a full file always make one due, and

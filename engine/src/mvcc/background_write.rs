@@ -1,4 +1,4 @@
-//! Background writes: checkpoints, spills, and the compression and early writes of extents.
+//! Background writes: checkpoints, spills, the compression and early writes of extents, growth and zeroing.
 //!
 //! An ordinary write may spill if its owner has it in a log and cannot reject it. It may then move all changes to the
 //! file between any two of its keys, as an exclusive write does (`btree::checkpoint::spill`). But it begins at any
@@ -20,6 +20,10 @@ pub enum BackgroundWrite {
     Checkpoint(Box<Checkpoint>),
     /// An early write of closed extents.
     Extents(ExtentWrite),
+    /// It grows the file to its reserve.
+    Growth(Box<btree::FileGrowth>),
+    /// It overwrites free pages that have deleted data.
+    Zeroing(Box<btree::Zeroing>),
 }
 
 /// The result of a [`BackgroundWrite`], to be passed back to the store.
@@ -28,18 +32,22 @@ pub enum BackgroundWriteDone {
     Checkpoint(Box<CheckpointDone>),
     /// For [`Store::end_extents`].
     Extents(ExtentWriteDone),
-    /// Nothing was written, because the extents would use space that the next checkpoint needs. A checkpoint that
-    /// starts now still fits, and frees the replaced pages.
+    /// The file has its reserve.
+    Grown,
+    /// The free pages are zeros.
+    Zeroed(Box<btree::ZeroingDone>),
+    /// The file cannot grow. No extents were written, because they would use space that the next checkpoint needs. A
+    /// checkpoint that starts now still fits, and frees the replaced pages.
     NoRoom,
 }
 
 impl BackgroundWrite {
-    /// The write rate in bytes per second, given the rate for checkpoints. Extents are written twice as fast, because
-    /// they come in bursts of a few MiB with pauses between them.
+    /// The write rate in bytes per second, given the rate for checkpoints. Extents and zeros are written twice as fast,
+    /// because they come in bursts of a few MiB with pauses between them.
     pub fn rate(&self, checkpoint: u64) -> u64 {
         match self {
             BackgroundWrite::Checkpoint(_) => checkpoint,
-            BackgroundWrite::Extents(_) => checkpoint.saturating_mul(2),
+            _ => checkpoint.saturating_mul(2),
         }
     }
 
@@ -52,16 +60,19 @@ impl BackgroundWrite {
 
     /// Performs the write. `pace` and the errors are as in [`Checkpoint::run`].
     pub fn run(self, pace: &mut dyn FnMut(u64)) -> Result<BackgroundWriteDone, Error> {
-        match self {
+        let done = match self {
             BackgroundWrite::Checkpoint(checkpoint) => {
-                let done = checkpoint.run(pace)?;
-                Ok(BackgroundWriteDone::Checkpoint(Box::new(done)))
+                return Ok(BackgroundWriteDone::Checkpoint(Box::new(checkpoint.run(pace)?)));
             }
-            BackgroundWrite::Extents(extents) => match extents.run(pace) {
-                Ok(done) => Ok(BackgroundWriteDone::Extents(done)),
-                Err(error) if error.is_lack_of_space() => Ok(BackgroundWriteDone::NoRoom),
-                Err(error) => Err(error),
-            },
+            BackgroundWrite::Extents(extents) => extents.run(pace).map(BackgroundWriteDone::Extents),
+            BackgroundWrite::Growth(growth) => growth.run().map(|()| BackgroundWriteDone::Grown),
+            BackgroundWrite::Zeroing(zeroing) => {
+                zeroing.run(pace).map(Box::new).map(BackgroundWriteDone::Zeroed)
+            }
+        };
+        match done {
+            Err(error) if error.is_lack_of_space() => Ok(BackgroundWriteDone::NoRoom),
+            done => done,
         }
     }
 }
@@ -99,7 +110,7 @@ impl ExtentWrite {
     pub fn run(self, pace: &mut dyn FnMut(u64)) -> Result<ExtentWriteDone, Error> {
         let _stage = base::threads::Stage::Checkpoint.enter();
         let mut done = ExtentWriteDone { early: None, compression: None };
-        // Compression is first, because its view should be short-lived, and its failure must return the free pages.
+        // Compression is first, because its view should be short-lived, and its failure must return the lent pages.
         if let Some(job) = self.compression {
             done.compression = Some(Box::new(job.run(pace)?));
         }
@@ -143,16 +154,6 @@ impl Store {
     /// Like [`Store::begin_extents`], without waiting for compression.
     pub(crate) fn begin_extents_as_they_are(&mut self, bytes: usize) -> Option<ExtentWrite> {
         self.tree.begin_early_except(bytes, |_, _| false).map(ExtentWrite::of)
-    }
-
-    /// Starts a write without extents, which only grows the file to its reserve.
-    pub(crate) fn begin_growth(&mut self) -> Option<ExtentWrite> {
-        self.tree.begin_growth().map(ExtentWrite::of)
-    }
-
-    /// Starts a write without extents, which overwrites free pages that have deleted data.
-    pub(crate) fn begin_zeroing(&mut self) -> Option<ExtentWrite> {
-        self.tree.begin_zeroing().map(ExtentWrite::of)
     }
 
     /// Points the store at the written extents. Their memory is freed after the next [`Store::publish`].

@@ -85,7 +85,7 @@ impl Store {
             dirty_bytes: self.tree.dirty_bytes(),
             whole_bytes: self.tree.early_bytes(),
             replaced_bytes: self.tree.replaced_bytes(),
-            room_bytes: self.tree.free_bytes(),
+            room_bytes: self.tree.bytes_for_dirty_pages(),
             entries: self.state.applied.index.saturating_sub(self.durable.applied.index),
             record_bytes: self.appended_bytes() - self.durable.appended.bytes,
         }

@@ -8,7 +8,7 @@
 
 use super::checkpoint::WritePosition;
 use super::layout::state::State;
-use super::{Applied, ExtentWrite, ExtentWriteDone, Store, View, Write};
+use super::{Applied, BackgroundWriteDone, ExtentWrite, Store, View, Write};
 use crate::error::Error;
 
 /// The exclusive write in progress. The counters from before it are those of the published view.
@@ -94,10 +94,18 @@ impl Store {
         self.tree.begin_exclusive_early_write().map(ExtentWrite::of)
     }
 
-    /// Points the exclusive write at the written extents, or returns their error, which is as in [`Store::spill`].
-    pub fn end_exclusive_extents(&mut self, result: Result<ExtentWriteDone, Error>) -> Result<(), Error> {
-        let done = result.inspect_err(|_| self.tree.take_back_borrowed())?;
-        self.end_extents(done)
+    /// Takes the result of the write from [`Store::begin_exclusive_extents`], and points the exclusive write at the
+    /// extents. Returns false if the file has no room for them. An error is a storage failure.
+    pub fn end_exclusive_extents(
+        &mut self,
+        result: Result<BackgroundWriteDone, Error>,
+    ) -> Result<bool, Error> {
+        self.tree.take_back_borrowed();
+        match result? {
+            BackgroundWriteDone::Extents(done) => self.end_extents(done).map(|()| true),
+            BackgroundWriteDone::NoRoom => Ok(false),
+            _ => unreachable!("an exclusive write has no other background write"),
+        }
     }
 
     pub(super) fn close_tail_or_poison(&mut self) -> Result<(), Error> {

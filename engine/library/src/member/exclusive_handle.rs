@@ -69,7 +69,7 @@ impl Exclusive {
     /// error of a write replaces the result. `call` runs once, and a panic in it poisons the member.
     pub fn write_keys<T: Send>(
         &mut self,
-        mut call: impl FnMut(&mut KeyWriter<'_, '_>) -> T + Send,
+        mut call: impl FnMut(&mut KeyWriter<'_>) -> T + Send,
     ) -> Result<T, Error> {
         self.write(|committer| committer.write_keys(&mut call))
     }

@@ -9,8 +9,9 @@
 //! | write the view's dirty pages, the free map and the meta page | background | [`Checkpoint::write`] |
 //! | return the freelist, and point the working state at the written pages | the writer, in slices | `swap` |
 //!
-//! Checkpoints and early writes (`early_values`) are the *background writes*. Each one borrows the freelist, so only
-//! one runs at a time. A spill of an exclusive write (`spill`) borrows it too.
+//! One *background write* runs at a time: a checkpoint, an early write of large values (`early_write`), the growth of
+//! the file (`space::disk_state`), or the zeroing of free pages (`space::erasure`). All but the early write borrow the
+//! freelist, and so does a spill of an exclusive write (`spill`).
 //!
 //! # Guarantee
 //!
@@ -48,22 +49,26 @@
 //! If the disk is full, the checkpoint frees the pages that it has allocated and has no effect. Any other failure
 //! poisons the tree, because the contents of the disk are then unknown.
 
-pub(super) mod early_values;
+pub(super) mod chunk_writer;
+pub(super) mod early_write;
 pub(super) mod invariants;
 pub(super) mod meta;
-pub(super) mod page_writer;
+mod page_writer;
 mod read_back;
 mod spill;
 pub(super) mod state;
 pub(super) mod swap;
+pub(super) mod waiting_values;
 
 use std::sync::Arc;
 
 use base::mutants::fault;
 use base::threads::Stage;
 
+use self::chunk_writer::{PaceFn, WriteContext};
 use self::meta::Meta;
-use self::page_writer::{PaceFn, PageWriter, WriteContext, WrittenPages};
+use self::page_writer::{PageWriter, WrittenPages};
+use self::state::BorrowedFreelist;
 use self::swap::FileCopies;
 use super::page::Roots;
 use super::search::read::ReadTxn;
@@ -78,6 +83,8 @@ use crate::mmap::{FilePage, PageRange};
 pub(crate) struct Checkpoint {
     txn: ReadTxn,
     context: WriteContext,
+    freelist: BorrowedFreelist,
+    generation: u64,
     superseded: Superseded,
     /// If set, the page count of the previous state. The file is then truncated to the larger of the two states.
     truncate_to_previous: Option<u64>,
@@ -124,9 +131,9 @@ impl Checkpoint {
     fn write(mut self, pace: PaceFn<'_>) -> Result<CheckpointDone, Error> {
         let view = &*self.txn.view;
         let pager = &*view.pager;
-        let generation = self.context.generation();
+        let generation = self.generation;
         pager.compare_meta_pages()?;
-        let mut writer = self.context.page_writer(pager, pace)?;
+        let mut writer = PageWriter::new(&self.context, self.freelist.get_mut(), generation, pace)?;
 
         // Steps 1 and 2: write the dirty pages and the free map. They go only to free pages, so a crash leaves the
         // previous state as it was. Nothing refers to them yet, so after a failure they are simply free again.
@@ -135,7 +142,7 @@ impl Checkpoint {
                 Ok(written) => written,
                 Err(error) => {
                     fault!(EngineFault::LeakWithoutSpace, return Err(error));
-                    writer.free_allocated();
+                    writer.space.free_allocated();
                     return Err(error);
                 }
             };
@@ -148,27 +155,28 @@ impl Checkpoint {
 
         // Step 4: overwrite the older meta page. If a crash tears it, the other one still holds the previous state. The
         // scrub is told first, so that it does not report a half-written page.
-        let meta = Meta { generation, pages: writer.freelist().pages(), free_map, roots, user: view.meta };
+        let meta =
+            Meta { generation, pages: writer.space.freelist.pages(), free_map, roots, user: view.meta };
         pager.meta_generations.begin_write(generation);
         writer.write_meta(&meta)?;
 
         // Step 5: this sync makes the new state durable. The read-back comes from the device, because the WAL will
         // release the entries that this state contains.
         writer.sync_meta(&meta)?;
-        writer.read_back_meta(&meta)?;
+        writer.chunks.read_back_meta(&meta)?;
         pager.meta_generations.record(generation);
 
         // No crash can bring back the previous state now, and no view uses a free map, so the old one is free at once.
         // The other superseded pages may still be in a view, so the writer frees them later (`space::epochs`).
-        free_old_free_map(writer.freelist_mut(), &self.superseded)?;
+        free_old_free_map(writer.space.freelist, &self.superseded)?;
         // A defragmentation truncates the file here. The file still covers the previous state, because opening falls
         // back to that if the new meta page becomes corrupt.
         if let Some(previous_pages) = self.truncate_to_previous {
-            writer.truncate(previous_pages.max(meta.pages))?;
+            writer.chunks.truncate(previous_pages.max(meta.pages))?;
         }
 
         let copies = FileCopies::new(placements, has_spans);
-        let freelist = self.context.into_freelist();
+        let freelist = self.freelist.into_inner();
         Ok(CheckpointDone { txn: self.txn, freelist, meta, free_map_pages, copies })
     }
 }
@@ -184,25 +192,25 @@ fn write_state(
     // The free map must list every allocation, so its own pages are the last to be allocated. Each of those may grow
     // the file, which can make the map longer.
     let mut free_map_pages = Vec::new();
-    while (free_map_pages.len() as u64) < free_map::pages_for(writer.freelist().pages()) {
-        free_map_pages.push(writer.alloc(1)?);
+    while (free_map_pages.len() as u64) < free_map::pages_for(writer.space.freelist.pages()) {
+        free_map_pages.push(writer.space.alloc(1)?);
     }
 
     // The free map is read only by a process that opens this state. That process has no views and does not use the
     // previous state, so the superseded pages are free for it.
-    let mut free_after_restart = writer.freelist().clone();
+    let mut free_after_restart = writer.space.freelist.clone();
     free_after_restart.try_free_all(&superseded.pending_free).map_err(used_and_free)?;
-    fault!(EngineFault::FreeMapOmitsPages, free_after_restart = writer.freelist().clone());
+    fault!(EngineFault::FreeMapOmitsPages, free_after_restart = writer.space.freelist.clone());
     free_old_free_map(&mut free_after_restart, superseded)?;
     let roots_in_file = roots.iter().filter_map(|root| root.page?.file_page());
-    let used = writer.allocated_pages().chain(roots_in_file);
+    let used = writer.space.allocated_pages().chain(roots_in_file);
     invariants::check_free_map(&free_after_restart, used)?;
 
     let generation = writer.generation();
     let free_map = free_map::write(&free_after_restart, &free_map_pages, generation, |page, bytes| {
-        writer.put(page, bytes)
+        writer.chunks.put(page, bytes)
     })?;
-    writer.flush()?;
+    writer.chunks.flush()?;
     Ok(WrittenState { roots, free_map, free_map_pages })
 }
 

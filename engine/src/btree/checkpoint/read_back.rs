@@ -13,8 +13,8 @@ use std::sync::Mutex;
 
 use base::threads::{self, Stage};
 
+use super::chunk_writer::ChunkWriter;
 use super::meta::Meta;
-use super::page_writer::PageWriter;
 use crate::btree::page::Checksum;
 use crate::btree::pager::{Pager, new_buffer};
 use crate::error::Error;
@@ -60,7 +60,7 @@ fn checksum_of_chunk(bytes: &[u8]) -> Checksum {
     Checksum::default().continued(bytes)
 }
 
-impl PageWriter<'_> {
+impl ChunkWriter<'_> {
     /// Call it when the buffer has been written to `range`. It starts the device's next work on that chunk.
     pub(super) fn start_read_back(&mut self, range: PageRange) -> Result<(), Error> {
         if !self.file.writes_directly() {

@@ -6,7 +6,7 @@
 //! the last checkpoint, none of whose pages was reused meanwhile (`space::epochs::uncommitted_pages`).
 //!
 //! All of this runs on the writer's thread. Only large values can be spilled by another thread, as an early write
-//! (`early_values`). No other background write may start in between.
+//! (`early_write`). No other background write may start in between.
 //!
 //! A write that a log contains spills in the same way (`mvcc::background_write`). It is never aborted, so it needs no
 //! checkpoint at its beginning, and the next ordinary checkpoint stores it.
@@ -16,13 +16,15 @@
 //! The first durable reference to a spilled page is the meta page of the next checkpoint, which follows a sync. Until
 //! then the free map on disk lists the page as free, and a crash opens the state from before the write.
 
-use super::early_values::EarlyWrite;
+use super::chunk_writer::{PaceFn, WriteContext};
+use super::early_write::EarlyWrite;
 use super::meta::Meta;
-use super::page_writer::{PaceFn, PageWriter, Placement, WriteContext};
+use super::page_writer::{PageWriter, Placement};
+use super::state::BorrowedFreelist;
+use super::waiting_values::WaitingValues;
 use super::{CheckpointDone, used_and_free};
 use crate::btree::Tree;
 use crate::btree::page::{PageRef, Roots, SpanRef};
-use crate::btree::space::disk_state::NeededPages;
 use crate::btree::space::freelist::Freelist;
 use crate::error::Error;
 use crate::mmap::ArenaSlot;
@@ -31,7 +33,6 @@ use crate::mmap::ArenaSlot;
 struct Spilled {
     roots: Roots,
     placements: Vec<Placement>,
-    freelist: Freelist,
 }
 
 impl Tree {
@@ -61,19 +62,14 @@ impl Tree {
         // The pages that earlier spills have replaced are reused.
         self.publish_and_reclaim();
 
-        let needed = NeededPages { future: 0, ..self.pages_needed_before(&[]) };
-        let freelist = self.pages.file.lend_for_early_write().expect("no background write is in progress");
-        let freelist = self.checkpoints.begin_write(freelist);
-        // The last checkpoint's generation suffices, because no older view refers to these pages.
-        let context = WriteContext::new(self, freelist, self.generation());
-        let spilled = self.pager.run_write(|| self.write_dirty_pages(context, needed, pace));
-        let Spilled { roots, placements, freelist } = spilled.inspect_err(|_| self.take_back_borrowed())?;
-        self.pages.take_back_freelist(freelist);
-        self.checkpoints.end_write();
+        let freelist = self.borrow_freelist();
+        let spilled = self.pager.run_write(|| self.write_dirty_pages(freelist, pace));
+        self.take_back_borrowed();
+        let Spilled { roots, placements } = spilled?;
 
         // Nothing has changed during the write, so the new roots replace every reference to the arena.
         self.working.replace_roots(roots);
-        self.early.clear_queue();
+        self.waiting = WaitingValues::default();
         self.pages.add_spilled(placements.iter().map(Placement::range));
         for placement in placements {
             self.pages.retire_slots(placement.slots);
@@ -86,29 +82,18 @@ impl Tree {
     pub(crate) fn begin_exclusive_early_write(&mut self) -> Option<EarlyWrite> {
         // This also frees the slots of the previous values, so the same memory serves a write of any size.
         self.publish_and_reclaim();
-        let mut write = self.begin_early_except(usize::MAX, |_, _| false)?;
-        write.needed.future = 0;
-        Some(write)
+        self.begin_early_except(usize::MAX, |_, _| false)
     }
 
-    fn write_dirty_pages(
-        &self,
-        mut context: WriteContext,
-        needed: NeededPages,
-        pace: PaceFn<'_>,
-    ) -> Result<Spilled, Error> {
+    fn write_dirty_pages(&self, mut freelist: BorrowedFreelist, pace: PaceFn<'_>) -> Result<Spilled, Error> {
         let _stage = base::threads::Stage::Checkpoint.enter();
-        let mut writer = context.page_writer(&self.pager, pace)?;
-        needed.provide(&mut writer, &self.pager.growth)?;
+        let context = WriteContext::new(self);
+        // The last checkpoint's generation suffices, because no older view refers to these pages.
+        let mut writer = PageWriter::new(&context, freelist.get_mut(), self.generation(), pace)?;
+        self.needed_pages().provide(&mut writer.space)?;
         let roots =
-            write_roots(&mut writer, self.working.roots()).inspect_err(|_| writer.free_allocated())?;
-
-        // A buffered write can still fail after it has returned, and only a sync reports that.
-        if !self.file.writes_directly() {
-            writer.locked_file().sync(0)?;
-        }
-        let placements = writer.finish()?.placements;
-        Ok(Spilled { roots, placements, freelist: context.into_freelist() })
+            write_roots(&mut writer, self.working.roots()).inspect_err(|_| writer.space.free_allocated())?;
+        Ok(Spilled { roots, placements: writer.finish()?.placements })
     }
 
     fn publish_and_reclaim(&mut self) {
@@ -164,7 +149,7 @@ impl Tree {
                 self.retire_dirty_subtree(slot);
             }
         }
-        self.early.clear_queue();
+        self.waiting = WaitingValues::default();
         self.pages.abort_exclusive();
 
         let &Meta { roots, user, .. } = self.checkpoints.durable();
@@ -199,19 +184,15 @@ impl Tree {
             return Ok(());
         }
         let Some(growth) = self.begin_growth() else { return self.check_usable() };
-        match growth.run(&mut |_| ()) {
-            Ok(done) => self.end_early(done),
-            Err(error) => {
-                self.take_back_borrowed();
-                if error.is_lack_of_space() { Ok(()) } else { Err(error) }
-            }
-        }
+        let grown = growth.run();
+        self.take_back_borrowed();
+        grown.or_else(|error| if error.is_lack_of_space() { Ok(()) } else { Err(error) })
     }
 }
 
 /// Writes the dirty pages below `roots`, and returns the roots in the file.
 fn write_roots(writer: &mut PageWriter<'_>, roots: Roots) -> Result<Roots, Error> {
     let roots = writer.write_trees(roots)?;
-    writer.flush()?;
+    writer.chunks.flush_to_device()?;
     Ok(roots)
 }

@@ -4,8 +4,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use base::mutants::fault;
 
+use super::chunk_writer::WriteContext;
 use super::meta::Meta;
-use super::page_writer::WriteContext;
+use super::waiting_values::WaitingValues;
 use super::{Checkpoint, Superseded};
 use crate::btree::Tree;
 use crate::btree::search::read::ReadTxn;
@@ -21,7 +22,7 @@ pub(in crate::btree) struct Checkpoints {
     free_map_pages: Vec<FilePage>,
     /// The last epoch in which references to the arena were replaced by references to the file.
     swapped_epoch: u64,
-    /// It is set from the start of a checkpoint to the end of its swap or its abort, and during an early write.
+    /// It is set while a background write has the freelist, and until the end of a checkpoint's swap.
     is_writing: bool,
     returned: ReturnedFreelist,
     /// The next checkpoint starts even if nothing has changed.
@@ -74,7 +75,7 @@ impl Checkpoints {
     }
 
     /// Starts a background write, which borrows the freelist.
-    pub(super) fn begin_write(&mut self, freelist: Freelist) -> BorrowedFreelist {
+    fn begin_write(&mut self, freelist: Freelist) -> BorrowedFreelist {
         assert!(!self.is_writing, "one background write runs at a time");
         self.is_writing = true;
         BorrowedFreelist { freelist: Some(freelist), returned: self.returned.clone() }
@@ -99,7 +100,7 @@ impl Checkpoints {
     }
 }
 
-/// Where an aborted background write leaves the freelist for the writer.
+/// Where a background write leaves the freelist for the writer.
 #[derive(Clone, Default)]
 struct ReturnedFreelist(Arc<Mutex<Option<Freelist>>>);
 
@@ -110,13 +111,13 @@ impl ReturnedFreelist {
 }
 
 /// The freelist while a background write has it. Dropping this returns it to the writer.
-pub(super) struct BorrowedFreelist {
+pub(in crate::btree) struct BorrowedFreelist {
     freelist: Option<Freelist>,
     returned: ReturnedFreelist,
 }
 
 impl BorrowedFreelist {
-    pub(super) fn get_mut(&mut self) -> &mut Freelist {
+    pub(in crate::btree) fn get_mut(&mut self) -> &mut Freelist {
         self.freelist.as_mut().expect("the freelist is present until it is taken")
     }
 
@@ -149,7 +150,7 @@ impl Tree {
         let freelist = self.pages.begin_checkpoint()?;
         let freelist = self.checkpoints.begin_write(freelist);
         // This checkpoint writes the values that were waiting for an early write.
-        self.early.clear_queue();
+        self.waiting = WaitingValues::default();
 
         let superseded = Superseded {
             pending_free: self.pages.file.pending_free().clone(),
@@ -159,7 +160,9 @@ impl Tree {
         fault!(EngineFault::TruncatesTooEarly, let previous_pages = 0);
         Some(Checkpoint {
             txn,
-            context: WriteContext::new(self, freelist, self.generation() + 1),
+            context: WriteContext::new(self),
+            freelist,
+            generation: self.generation() + 1,
             superseded,
             truncate_to_previous: self.defragmentation.is_truncating().then_some(previous_pages),
         })
@@ -170,22 +173,30 @@ impl Tree {
         !self.has_background_write() && !self.is_newest_view_outdated() && self.check_usable().is_ok()
     }
 
-    /// Whether a checkpoint, its swap or an early write is in progress.
+    /// Whether a background write or a swap is in progress.
     pub(crate) fn has_background_write(&mut self) -> bool {
         self.take_back_borrowed();
         self.is_writing()
     }
 
-    /// Like [`Tree::has_background_write`], but an aborted write counts until the freelist is taken back from it.
+    /// Like [`Tree::has_background_write`], but a write that has ended counts until its pages are taken back.
     pub(crate) fn is_writing(&self) -> bool {
-        self.checkpoints.is_writing
+        self.checkpoints.is_writing || self.pages.has_pinned_spans()
     }
 
-    /// Takes back the freelist from a background write that was dropped or ran out of space.
+    /// Borrows the freelist for a write that is no checkpoint. No background write may be in progress.
+    pub(in crate::btree) fn borrow_freelist(&mut self) -> BorrowedFreelist {
+        let freelist = self.pages.file.lend_freelist().expect("no background write is in progress");
+        self.checkpoints.begin_write(freelist)
+    }
+
+    /// Takes back the freelist or the lent pages from a background write that has dropped them.
     pub(crate) fn take_back_borrowed(&mut self) {
+        if self.pages.unpin_spans_if_unused() {
+            self.take_back_returned_pages();
+        }
         let Some(freelist) = self.checkpoints.returned.lock().take() else { return };
         self.pages.take_back_freelist(freelist);
-        self.abort_early_write();
         self.checkpoints.end_write();
     }
 

@@ -5,7 +5,7 @@
 //!
 //! - The writer retires a slot only if no later state refers to it. `space::epochs` then keeps it for the older views.
 //! - A thread follows only the references of a state that it has, and uses the bytes no longer than that state. The
-//!   state is a view, the borrowed `Tree`, or the values of an early write.
+//!   state is a view, the borrowed `Tree`, or the pinned spans of an early write.
 //!
 //! Breaking either is undefined behavior. Debug builds overwrite freed slots, and `tests/races` looks for data races.
 #![expect(unsafe_code, reason = "readers do not borrow the writer of the arena")]

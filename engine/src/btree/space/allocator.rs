@@ -15,7 +15,7 @@ pub(in crate::btree) const LONG_SPAN_PAGES: u32 = 16;
 /// The file grows for long spans until this fraction of it is free. Automatic defragmentation starts at a fifth.
 const FREE_DIVISOR: u64 = 10;
 /// The shortest file that is written in long spans, and the space that its disk must have besides a tenth of the file.
-const LARGE_FILE_BYTES: u64 = 1 << 30;
+pub(super) const LARGE_FILE_BYTES: u64 = 1 << 30;
 
 /// What the allocation is optimized for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

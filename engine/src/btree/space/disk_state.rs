@@ -4,7 +4,7 @@
 //!
 //! | attempt | from | on success | on failure |
 //! |---|---|---|---|
-//! | an early write, which may have no values ([`NeededPages::provide`]) | any | `Available` | `Low` or `Full` |
+//! | a [`FileGrowth`], an early write or a spill ([`NeededPages::provide`]) | any | `Available` | `Low` or `Full` |
 //! | between the chunks of any write ([`Growth::grow_as_requested`]) | `Available` | no change | `Low` |
 //! | the writer ([`Tree::secure_reserve`]) | `Available`, `Low` | no change | `Low` or `Full` |
 //! | before a large write is accepted ([`Tree::make_room_to_add`]) | any | no change | no change |
@@ -19,15 +19,22 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use super::allocator::{LARGE_FILE_BYTES, Preference};
+use super::file_space::FileSpace;
 use super::reserve::PATH_PAGES;
 use crate::btree::Tree;
-use crate::btree::checkpoint::page_writer::PageWriter;
+use crate::btree::checkpoint::chunk_writer::WriteContext;
+use crate::btree::checkpoint::state::BorrowedFreelist;
 use crate::btree::locked_file::LockedFile;
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
 
 /// The pages of the longest extent.
 pub(crate) const EXTENT_PAGES: u32 = (EXTENT_MAX_BYTES / PAGE_BYTES) as u32;
+
+/// Free pages for the next checkpoint, on top of the current dirty pages, because more will be dirty when it starts: 24
+/// MiB, or a quarter of the file if that is less.
+const FUTURE_DIRTY_PAGES: u64 = (24 << 20) / PAGE_BYTES as u64;
 
 /// A number of pages that is not known. It is larger than any need.
 pub(super) const UNKNOWN: u64 = u64::MAX;
@@ -143,7 +150,7 @@ impl Growth {
     }
 }
 
-/// The free pages that an early write provides before it writes.
+/// The free pages that the file must have for the next checkpoint and the reserve.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::btree) struct NeededPages {
     pub(in crate::btree) dirty: u64,
@@ -159,14 +166,15 @@ pub(in crate::btree) struct NeededPages {
 
 impl NeededPages {
     /// Grows the file as far as needed, and records the result.
-    pub(in crate::btree) fn provide(self, writer: &mut PageWriter<'_>, growth: &Growth) -> Result<(), Error> {
+    pub(in crate::btree) fn provide(self, space: &mut FileSpace<'_>) -> Result<(), Error> {
+        let growth = &space.pager.growth;
         // The larger need comes first, so that the file usually grows in one step.
-        let no_space_for_future = match writer.ensure_free(self.dirty + self.reserve.max(self.future)) {
+        let no_space_for_future = match space.ensure_free(self.dirty + self.reserve.max(self.future)) {
             Ok(()) => None,
             Err(error) if error.is_lack_of_space() => Some(error),
             Err(error) => return Err(error),
         };
-        if let Err(error) = self.provide_reserve(writer) {
+        if let Err(error) = self.provide_reserve(space) {
             growth.set_state(DiskState::Full);
             return Err(error);
         }
@@ -178,19 +186,92 @@ impl NeededPages {
         Ok(())
     }
 
-    fn provide_reserve(self, writer: &mut PageWriter<'_>) -> Result<(), Error> {
-        writer.ensure_free(self.dirty + self.reserve)?;
+    fn provide_reserve(self, space: &mut FileSpace<'_>) -> Result<(), Error> {
+        space.ensure_free(self.dirty + self.reserve)?;
         if self.reserve == 0 {
             return Ok(());
         }
-        writer.ensure_consecutive(self.span_pages, self.longest_span.max(1))?;
+        space.ensure_consecutive(self.span_pages, self.longest_span.max(1))?;
         // Half of the reserve must be usable for extents, which hold the records of deletions.
         let half = (self.reserve - self.key_span) / 2;
-        writer.ensure_consecutive(self.span_pages + half, half.min(EXTENT_PAGES.into()) as u32)?;
+        space.ensure_consecutive(self.span_pages + half, half.min(EXTENT_PAGES.into()) as u32)?;
         if self.key_span == 0 {
             return Ok(());
         }
-        writer.ensure_span(self.dirty + self.key_span)
+        space.ensure_span(self.dirty + self.key_span)
+    }
+}
+
+/// A background write that only grows the file. Call [`Tree::take_back_borrowed`] after it.
+#[must_use]
+pub struct FileGrowth {
+    context: WriteContext,
+    freelist: BorrowedFreelist,
+    needed: NeededPages,
+}
+
+impl FileGrowth {
+    /// Any error other than a lack of space poisons the tree.
+    pub(crate) fn run(self) -> Result<(), Error> {
+        let FileGrowth { context, mut freelist, needed } = self;
+        let _stage = base::threads::Stage::Checkpoint.enter();
+        context.pager.run_write(|| needed.provide(&mut context.file_space(freelist.get_mut())))
+    }
+}
+
+/// What the file must hold.
+impl Tree {
+    /// Returns `None` if a background write is in progress or the tree is poisoned.
+    pub(crate) fn begin_growth(&mut self) -> Option<FileGrowth> {
+        if self.has_background_write() || self.check_usable().is_err() {
+            return None;
+        }
+        // A disk that has failed to grow counts as available again only when values can be written early again.
+        let future = if self.disk_state().can_grow() { 0 } else { self.future_dirty_pages() };
+        let needed = NeededPages { future, ..self.needed_pages() };
+        Some(FileGrowth { context: WriteContext::new(self), freelist: self.borrow_freelist(), needed })
+    }
+
+    /// For the dirty pages and the reserve.
+    pub(in crate::btree) fn needed_pages(&self) -> NeededPages {
+        self.needed_pages_with(0)
+    }
+
+    /// Like [`Tree::needed_pages`], if values of `taken_pages` are dirty and no longer count as waiting.
+    pub(in crate::btree) fn needed_pages_with(&self, taken_pages: u64) -> NeededPages {
+        let dirty = self.pages_to_write();
+        NeededPages {
+            dirty,
+            reserve: self.reserve_pages(),
+            key_span: self.key_span_pages(),
+            future: 0,
+            // Removed values may still count as waiting, so the dirty pages limit the sum.
+            span_pages: dirty.min(self.waiting.pages + taken_pages),
+            longest_span: self.waiting.longest_span,
+        }
+    }
+
+    /// See [`NeededPages::future`]. No other changes join those of an exclusive write.
+    pub(in crate::btree) fn future_dirty_pages(&self) -> u64 {
+        if self.pages.is_exclusive() { 0 } else { FUTURE_DIRTY_PAGES.min(self.pager.file_pages() / 4) }
+    }
+
+    /// The length with which the file can lend `pages` more to an early write without growing. It is 0 if the file
+    /// should stay short.
+    pub(in crate::btree) fn file_pages_to_lend(&self, pages: u64) -> u64 {
+        if self.preference() == Preference::ShortFile || self.ample_pages() < pages {
+            return 0;
+        }
+        let for_count =
+            self.allocated_and_dirty_pages() + self.reserve_pages().max(self.future_dirty_pages());
+        // With enough free pages at the end, the writer need not count the gaps among the many holes of a large file.
+        let for_gaps = match self.pages.file.freelist() {
+            Some(freelist) if self.file_bytes() >= LARGE_FILE_BYTES => {
+                freelist.used_end() + self.consecutive_reserve_pages()
+            }
+            _ => 0,
+        };
+        for_count.max(for_gaps) + pages
     }
 }
 

@@ -14,15 +14,21 @@
 //!
 //! # Crash safety
 //!
-//! Cleaning makes ordinary changes. Zeros are written only to free pages, by an early write (`early_values`).
+//! Cleaning makes ordinary changes. Zeros are written only to free pages, by a [`Zeroing`], which borrows
+//! the freelist.
+
+use std::sync::Arc;
 
 use base::mutants::fault;
 
 use super::freelist::Freelist;
 use crate::btree::Tree;
 use crate::btree::balance::Place;
+use crate::btree::checkpoint::chunk_writer::{ChunkWriter, PaceFn, WriteContext};
+use crate::btree::checkpoint::state::BorrowedFreelist;
 use crate::btree::page::build::{Entry, build, common_prefix_len};
 use crate::btree::page::{Page, PageRef};
+use crate::btree::pager::Pager;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{FilePage, PageBytes, PageRange};
@@ -71,17 +77,36 @@ impl Unerased {
             self.pinned.take_those_free(range);
         }
     }
+}
 
-    /// Takes the result of [`Tree::next_unerased_spans`] after its write.
-    pub(in crate::btree) fn on_zeroed(&mut self, spans: &[PageRange]) {
-        for span in spans {
-            self.free.take_those_free(*span);
-        }
-    }
+/// A background write that overwrites free pages with zeros.
+#[must_use]
+pub struct Zeroing {
+    context: WriteContext,
+    freelist: BorrowedFreelist,
+    spans: Vec<PageRange>,
+}
 
-    /// Gives up the zeroing.
-    pub(in crate::btree) fn on_lack_of_space(&mut self) {
-        *self = Unerased { has_begun: true, lacks_space: true, ..Unerased::default() };
+/// The result of a [`Zeroing`].
+#[must_use = "no checkpoint can start while this exists"]
+pub struct ZeroingDone {
+    pager: Arc<Pager>,
+    freelist: BorrowedFreelist,
+    /// `None` if a file system that copies on write had no space for the zeros.
+    zeroed: Option<Vec<PageRange>>,
+}
+
+impl Zeroing {
+    /// An error poisons the tree.
+    pub(crate) fn run(self, pace: PaceFn<'_>) -> Result<ZeroingDone, Error> {
+        let Zeroing { context, freelist, spans } = self;
+        let _stage = base::threads::Stage::Checkpoint.enter();
+        let zeroed = match context.pager.run_write(|| ChunkWriter::new(&context, pace)?.write_zeros(&spans)) {
+            Ok(()) => Some(spans),
+            Err(error) if error.is_lack_of_space() => None,
+            Err(error) => return Err(error),
+        };
+        Ok(ZeroingDone { pager: context.pager, freelist, zeroed })
     }
 }
 
@@ -131,8 +156,35 @@ impl Tree {
         self.has_unerased_free_pages() || self.pages.file.unerased.pinned.free_pages() > 0
     }
 
+    /// Returns `None` if no page waits for zeros, a background write is in progress, or the tree is poisoned.
+    pub(crate) fn begin_zeroing(&mut self) -> Option<Zeroing> {
+        if !self.has_unerased_free_pages() || self.has_background_write() || self.check_usable().is_err() {
+            return None;
+        }
+        let spans = self.next_unerased_spans();
+        if spans.is_empty() {
+            return None;
+        }
+        Some(Zeroing { context: WriteContext::new(self), freelist: self.borrow_freelist(), spans })
+    }
+
+    /// Ignores the result of another tree. After a lack of space the erasure gives up the zeroing.
+    pub(crate) fn end_zeroing(&mut self, done: ZeroingDone) {
+        let ZeroingDone { pager, freelist, zeroed } = done;
+        if !Arc::ptr_eq(&pager, &self.pager) {
+            return;
+        }
+        drop(freelist);
+        self.take_back_borrowed();
+        let unerased = &mut *self.pages.file.unerased;
+        match zeroed {
+            Some(spans) => spans.into_iter().for_each(|span| unerased.free.take_those_free(span)),
+            None => *unerased = Unerased { has_begun: true, lacks_space: true, ..Unerased::default() },
+        }
+    }
+
     /// The next spans to overwrite. No background write may be in progress.
-    pub(in crate::btree) fn next_unerased_spans(&mut self) -> Vec<PageRange> {
+    fn next_unerased_spans(&mut self) -> Vec<PageRange> {
         let mut spans: Vec<PageRange> = Vec::new();
         let mut total = 0;
         let mut from = FilePage(0);

@@ -351,6 +351,10 @@ impl<N: PageNumber> Freelist<N> {
 
     /// How many of `pages` pages do not fit into the free pages as spans of `span_pages` pages.
     pub(crate) fn missing_in_spans(&self, pages: u64, span_pages: u32) -> u64 {
+        let free_at_end = self.pages - self.used_end();
+        if free_at_end - free_at_end % u64::from(span_pages) >= pages {
+            return 0;
+        }
         let mut missing = pages;
         let mut holes = self.spans();
         while missing > 0

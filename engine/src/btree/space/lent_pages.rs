@@ -1,13 +1,22 @@
 //! Free pages that the tree lends to other threads, which write large values to them.
 //!
-//! A background write borrows the whole freelist, so only one runs at a time, and its values pass through the arena. A
-//! [`ValueWriter`] needs neither: any number of them write beside a checkpoint. The writer of the tree then stores only
-//! the references ([`Tree::put_new`]).
+//! This is how a value reaches the file before a checkpoint. The writer of the tree lends the pages, another thread
+//! writes the value and reads it back, and the writer then stores only the reference ([`Tree::adopt`]). Pages that get
+//! no reference return to the freelist when their [`LentSpan`] is dropped.
+//!
+//! | the value is | its pages are | it is written by |
+//! |---|---|---|
+//! | built by that thread, such as a run of the sweep | cut from holes that were lent in advance | a [`ValueWriter`], also beside a checkpoint |
+//! | in the arena already, such as a closed extent | lent for it ([`Tree::lend_spans`]) | `checkpoint::early_write` |
 //!
 //! # Crash safety
 //!
-//! Every checkpoint lists a lent page as free until the tree refers to it, so a crash leaks none. The first durable
-//! reference is in a later checkpoint, whose sync covers the value. A value is read back before the tree gets it.
+//! A lent page was free, so no view and no durable state refers to it, and a torn write of it destroys nothing. Every
+//! checkpoint lists it as free until the tree refers to it, so a crash leaks none. The first durable reference is in the
+//! meta page of a later checkpoint, which follows a sync of the whole file. A crash before that opens a state without
+//! the value: the WAL replays its changes, or the sweep repeats its step.
+//!
+//! The tree gets a value only after its read-back, so a lost write is found while the data still exists elsewhere.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,11 +24,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use base::threads::Stage;
 
 use crate::btree::cache::page_cache::merge;
+use crate::btree::checkpoint::chunk_writer::WriteContext;
 use crate::btree::locked_file::LockedFile;
 use crate::btree::page::span::{self, SPAN_HEADER_BYTES};
 use crate::btree::page::{Checksum, FileSpan, SpanRef, Value, ValueWord};
 use crate::btree::pager::{Pager, new_buffer};
 use crate::btree::search::descent::Descent;
+use crate::btree::space::allocator::Preference;
+use crate::btree::space::disk_state::NeededPages;
 use crate::btree::{Tree, Weight};
 use crate::error::Error;
 use crate::limits::{PAGE_BYTES, WRITE_BYTES};
@@ -86,17 +98,41 @@ pub(crate) enum NewValue {
     InMemory(Vec<u8>),
 }
 
-/// A value in lent pages. They return to the tree if it is dropped.
-pub(crate) struct WrittenValue {
-    span: Option<FileSpan>,
-    lent: Arc<LentPages>,
+/// The lent pages for one value. They return to the tree if this is dropped.
+pub(in crate::btree) struct LentSpan {
+    range: PageRange,
+    /// `None` once the tree refers to them.
+    lent: Option<Arc<LentPages>>,
 }
 
-impl Drop for WrittenValue {
+impl LentSpan {
+    pub(in crate::btree) fn range(&self) -> PageRange {
+        self.range
+    }
+
+    pub(in crate::btree) fn with_value(self, span: FileSpan) -> WrittenValue {
+        assert!(span.range() == self.range, "a value fills its lent pages");
+        WrittenValue { span, pages: self }
+    }
+}
+
+impl Drop for LentSpan {
     fn drop(&mut self) {
-        if let Some(span) = self.span {
-            self.lent.lock().returned.push(span.range());
+        if let Some(lent) = &self.lent {
+            lent.lock().returned.push(self.range);
         }
+    }
+}
+
+/// A value in lent pages.
+pub(crate) struct WrittenValue {
+    span: FileSpan,
+    pages: LentSpan,
+}
+
+impl WrittenValue {
+    pub(in crate::btree) fn range(&self) -> PageRange {
+        self.pages.range
     }
 }
 
@@ -156,7 +192,7 @@ impl ValueWriter {
         let span = FileSpan { first: hole.first, len, checksum: Checksum::of(bytes, hole.first) };
         span.checksum.store_in(bytes);
 
-        let written = WrittenValue { span: Some(span), lent: Arc::clone(&self.lent) };
+        let written = LentSpan { range: span.range(), lent: Some(Arc::clone(&self.lent)) }.with_value(span);
         match self.pager.run_write(|| self.write_and_read_back(span, bytes)) {
             Ok(()) => Ok(NewValue::Written(written)),
             // A file system that copies on write is full. The next background write finds that too.
@@ -283,9 +319,9 @@ impl Tree {
             *pages = 0;
             *unwanted = Vec::new();
         }
-        for range in std::mem::take(&mut lent.returned) {
-            self.pages.file.take_back_lent(range);
-        }
+        drop(lent);
+        self.take_back_returned_pages();
+        let mut lent = shared.lock();
         // Each refill searches the freelist, so it waits until an eighth is missing.
         if lent.pages >= wanted - wanted / 8 || self.pages.file.freelist().is_none() {
             return Ok(());
@@ -314,6 +350,44 @@ impl Tree {
             self.lend_holes(&mut lent, wanted, MIN_HOLE_PAGES);
         }
         Ok(())
+    }
+
+    pub(in crate::btree) fn take_back_returned_pages(&mut self) {
+        let returned = std::mem::take(&mut self.lent.lock().returned);
+        for range in returned {
+            self.pages.file.take_back_lent(range);
+        }
+    }
+
+    /// Provides the `needed` pages, and lends spans of these `lengths` from them, or none. It grows the file if it must.
+    /// No background write may be in progress. Any error other than a lack of space poisons the tree.
+    pub(in crate::btree) fn lend_spans(
+        &mut self,
+        context: &WriteContext,
+        needed: NeededPages,
+        lengths: &[u32],
+    ) -> Result<Vec<LentSpan>, Error> {
+        if self.preference() == Preference::FewWrites {
+            self.pages.file.lengthen(self.pager.file_pages());
+        }
+        let mut space = context.file_space(self.pages.file.freelist_mut());
+        let allocated = self.pager.run_write(|| {
+            needed.provide(&mut space)?;
+            lengths.iter().map(|&pages| Ok(PageRange::new(space.alloc(pages)?, pages))).collect()
+        });
+        let ranges: Vec<PageRange> = allocated.inspect_err(|_| space.free_allocated())?;
+        let lend = |range| {
+            self.pages.file.record_lent(range);
+            LentSpan { range, lent: Some(Arc::clone(&self.lent)) }
+        };
+        Ok(ranges.into_iter().map(lend).collect())
+    }
+
+    /// The caller must put the result into the working state.
+    pub(in crate::btree) fn adopt(&mut self, mut value: WrittenValue) -> FileSpan {
+        value.pages.lent = None;
+        self.pages.adopt_lent(value.range());
+        value.span
     }
 
     pub(crate) fn has_lent_pages(&self) -> bool {
@@ -348,13 +422,12 @@ impl Tree {
 
     /// Like [`Tree::put`], for a value from a [`ValueWriter`] of this tree.
     pub(crate) fn put_new(&mut self, bucket: Bucket, key: &[u8], value: NewValue) -> Result<(), Error> {
-        let mut written = match value {
+        let written = match value {
             NewValue::InMemory(bytes) => return self.put(bucket, key, &bytes, Weight::Live),
             NewValue::Written(written) => written,
         };
         self.check_usable()?;
-        let span = written.span.take().expect("a value is put once");
-        self.pages.adopt_lent(span.range());
+        let span = self.adopt(written);
         let word = ValueWord::in_span(Weight::Live);
         self.put_cell(&Descent::unknown(bucket, key), word, &SpanRef::File(span).encode())
     }

@@ -192,13 +192,14 @@ impl Tree {
         self.reserve.size = Size::None;
     }
 
-    /// The dirty pages. The smallest reserves are no larger than the span of the open value, so with them only its used
-    /// part counts.
+    /// The dirty pages, without those for which an early write has its pages. The smallest reserves are no larger than
+    /// the span of the open value, so with them only its used part counts.
     #[inline]
     pub(in crate::btree) fn pages_to_write(&self) -> u64 {
+        let dirty = self.pages.dirty() - self.pages.pinned_pages();
         match (&self.open, self.reserve.longest_key_pages) {
-            (Some(open), Some(_)) => self.pages.dirty().saturating_sub(open.unused_pages()),
-            _ => self.pages.dirty(),
+            (Some(open), Some(_)) => dirty.saturating_sub(open.unused_pages()),
+            _ => dirty,
         }
     }
 
@@ -214,7 +215,8 @@ impl Tree {
     fn used_pages(&self) -> u64 {
         // Removed pages count until a checkpoint frees them. Otherwise a large compaction would shrink the reserve at
         // once, and new changes could take the pages which that checkpoint needs.
-        let changed = self.pages.file.awaiting_checkpoint().max(self.pages_to_write());
+        let changed =
+            self.pages.file.awaiting_checkpoint().max(self.pages_to_write() + self.pages.pinned_pages());
         self.pages.file.in_use() + changed
     }
 
@@ -287,7 +289,7 @@ impl Tree {
     /// Whether the free pages hold the dirty pages and `more_pages` in spans of `span_pages`. False while they are
     /// borrowed.
     pub(crate) fn fits_in_spans(&self, more_pages: u64, span_pages: u32) -> bool {
-        let pages = self.pages.dirty() + more_pages;
+        let pages = self.pages.dirty() - self.pages.pinned_pages() + more_pages;
         self.pages.file.freelist().is_some_and(|freelist| freelist.missing_in_spans(pages, span_pages) == 0)
     }
 

@@ -24,7 +24,7 @@ pub enum WriteOutcome {
         /// The previous attempt ran out of space.
         had_no_space: bool,
     },
-    /// The extents were written, or the file has grown for later changes.
+    /// The extents or the zeros were written, or the file has grown for later changes.
     Extents,
     /// The file could not grow. If extents were waiting for that, a checkpoint follows to free space.
     NoRoom,
@@ -157,7 +157,7 @@ impl Schedules {
                 && let Some(growth) = self.growth.begin(store, now, self.defragmenter.is_shrinking())
             {
                 self.is_writing = true;
-                return Some(BackgroundWrite::Extents(growth));
+                return Some(growth);
             }
             if !is_urgent && let Some(extents) = self.compress_before_checkpoint(store) {
                 self.postponed += 1;
@@ -170,9 +170,9 @@ impl Schedules {
             }
         }
 
-        let extents = self.begin_other_write(store, backlog, now)?;
+        let write = self.begin_other_write(store, backlog, now)?;
         self.is_writing = true;
-        Some(BackgroundWrite::Extents(extents))
+        Some(write)
     }
 
     /// The store's backlog, with the entries that should cause a checkpoint.
@@ -207,7 +207,7 @@ impl Schedules {
         store: &mut Store,
         backlog: CheckpointBacklog,
         now: Instant,
-    ) -> Option<ExtentWrite> {
+    ) -> Option<BackgroundWrite> {
         let is_moving = self.wants_to_defragment(store, now);
         let moves = if is_moving { Moves::Waiting } else { Moves::Idle };
         let are_extents_due = self.checkpoints.extents_are_due(backlog, moves)
@@ -216,7 +216,7 @@ impl Schedules {
             if self.is_full_speed { MAX_EXTENTS_BYTES } else { self.checkpoints.new_extent_bytes };
         let bytes = wanted_bytes.clamp(EXTENTS_BYTES, MAX_EXTENTS_BYTES);
         if are_extents_due && let Some(write) = store.begin_extents(bytes) {
-            return Some(write);
+            return Some(BackgroundWrite::Extents(write));
         }
 
         // The extents may be waiting for compression, but a defragmentation needs the space that their write reserves.
@@ -224,14 +224,14 @@ impl Schedules {
             && self.checkpoints.extents_are_due(store.checkpoint_backlog(), moves)
             && let Some(write) = store.begin_extents_as_they_are(bytes)
         {
-            return Some(write);
+            return Some(BackgroundWrite::Extents(write));
         }
 
         let is_defragmenting = self.defragmenter.is_shrinking();
         if let Some(write) = self.growth.begin(store, now, is_defragmenting) {
             return Some(write);
         }
-        store.begin_zeroing()
+        store.tree.begin_zeroing().map(Box::new).map(BackgroundWrite::Zeroing)
     }
 
     /// Starts a checkpoint regardless of the schedule, if there is anything to write. For callers outside the step
@@ -275,7 +275,7 @@ impl Schedules {
         self.record(Progress::Some);
         // This is set if the write only grew the file.
         let state_before_growth = self.growth.end();
-        // A write that ran out of space has not returned the free pages with its result.
+        // A growth, and a write that ran out of space, have not returned their pages with the result.
         store.tree.take_back_borrowed();
         match written {
             Ok(BackgroundWriteDone::Checkpoint(done)) => {
@@ -285,6 +285,13 @@ impl Schedules {
             }
             Ok(BackgroundWriteDone::Extents(done)) => {
                 store.end_extents(done)?;
+                Ok(WriteOutcome::Extents)
+            }
+            Ok(BackgroundWriteDone::Zeroed(done)) => {
+                store.tree.end_zeroing(*done);
+                Ok(WriteOutcome::Extents)
+            }
+            Ok(BackgroundWriteDone::Grown) => {
                 // The disk was full, so a checkpoint that found no space may fit now.
                 if state_before_growth.is_some_and(|before| !before.can_grow()) {
                     self.checkpoints.retry_now(now);

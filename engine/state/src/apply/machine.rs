@@ -419,6 +419,16 @@ impl StateMachine {
         self.maintainer.finish_write(&mut self.store)
     }
 
+    /// See [`Store::begin_exclusive_extents`]. Returns whether the background writer has got any.
+    pub fn begin_exclusive_extents(&mut self) -> bool {
+        self.maintainer.begin_exclusive_extents(&mut self.store)
+    }
+
+    /// The argument for [`Store::end_exclusive_extents`].
+    pub fn wait_for_exclusive_extents(&mut self) -> Result<engine::BackgroundWriteDone, engine::Error> {
+        self.maintainer.wait_for_exclusive_extents()
+    }
+
     /// Waits for the running steps of the sweep, whose views keep the pages that a checkpoint would free.
     pub fn finish_sweeps(&mut self) -> Result<(), engine::Error> {
         self.maintainer.finish_sweeps(&mut self.store)

@@ -98,9 +98,9 @@ impl RestoreWriter {
         match self.writer.wait().transpose()? {
             None => {}
             Some(BackgroundWriteDone::Extents(done)) => store.end_extents(done)?,
-            Some(BackgroundWriteDone::Checkpoint(done)) => store.end_checkpoint(*done)?,
             // A checkpoint needs less space, or reports how much is missing.
             Some(BackgroundWriteDone::NoRoom) => store.checkpoint_now()?,
+            Some(_) => unreachable!("only extents are written in the background"),
         }
         Ok(())
     }

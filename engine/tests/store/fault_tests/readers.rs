@@ -307,6 +307,9 @@ impl Writer {
                 self.store.publish();
                 self.running = None;
             }
+            engine::BackgroundWriteDone::Grown | engine::BackgroundWriteDone::Zeroed(_) => {
+                unreachable!("none was begun")
+            }
             engine::BackgroundWriteDone::NoRoom => {
                 return Err(Problem("unexpected lack of space".to_owned()));
             }

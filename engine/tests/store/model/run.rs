@@ -521,6 +521,7 @@ impl Run {
                 BackgroundWriteDone::Checkpoint(done) => self.store.end_checkpoint(*done).map_err(text),
                 BackgroundWriteDone::Extents(done) => self.store.end_extents(done).map_err(text),
                 BackgroundWriteDone::NoRoom => Err("unexpected lack of space".to_owned()),
+                BackgroundWriteDone::Grown | BackgroundWriteDone::Zeroed(_) => unreachable!("none was begun"),
             };
         }
         let bytes = self.rng.random_range(0..200_000);

@@ -1,13 +1,9 @@
-//! Writes the keys of an exclusive transaction, while another thread writes its history to the database.
+//! Writes the keys of an exclusive transaction, while the background writer writes its history to the database.
 //!
 //! Most of the bytes of a large transaction are closed extents, which never change again. Writing them and reading them
 //! back takes longer than changing the tree, and needs little of the CPU.
 
-use std::sync::mpsc;
-use std::thread::{self, Scope, ScopedJoinHandle};
-
-use base::threads;
-use engine::{End, ExtentWrite, ExtentWriteDone, KeyRange, MAX_PUT_BYTES};
+use engine::{BackgroundWriteDone, End, KeyRange, MAX_PUT_BYTES};
 use state::kv::Operation;
 use state::lease::{StoredLease, provisional_ttl};
 use state::space::write_cost::{KeyChange, LEAF_BYTES, key_range};
@@ -21,20 +17,16 @@ use crate::member::{Error, Expired};
 /// waits for the last part.
 const EXTENTS_DIVISOR: usize = 4;
 const MAX_EXTENT_BYTES: usize = 16 << 20;
-/// The extents that earlier calls have left are worth a thread at this size.
+/// The extents that earlier calls have left are worth a write at this size.
 const MIN_EARLIER_EXTENT_BYTES: usize = 2 << 20;
 
 /// The memory is checked after writes that may have taken this much. Each key may change a leaf of its own.
 const CHECK_INTERVAL_BYTES: usize = 64 << 10;
 
-type ExtentResult = Result<ExtentWriteDone, engine::Error>;
-
 /// See [`Exclusive::write_keys`](crate::member::Exclusive::write_keys). After an error, all its calls return that error.
-pub struct KeyWriter<'scope, 'env> {
-    committer: &'scope mut Committer,
-    scope: &'scope Scope<'scope, 'env>,
-    /// The thread that writes extents.
-    thread: Option<ScopedJoinHandle<'scope, ExtentResult>>,
+pub struct KeyWriter<'c> {
+    committer: &'c mut Committer,
+    is_writing_extents: bool,
     /// About the most memory that the writes since the last check have taken.
     unchecked_bytes: usize,
     /// The changes spill at this size, or at the committer's limit.
@@ -46,25 +38,22 @@ impl Committer {
     /// No early write is in progress when this returns.
     pub(in crate::member) fn write_keys<T>(
         &mut self,
-        call: impl FnOnce(&mut KeyWriter<'_, '_>) -> T,
+        call: impl FnOnce(&mut KeyWriter<'_>) -> T,
     ) -> Result<T, Error> {
-        thread::scope(|scope| {
-            let mut writer = KeyWriter {
-                committer: self,
-                scope,
-                thread: None,
-                unchecked_bytes: 0,
-                max_bytes: usize::MAX,
-                error: None,
-            };
-            writer.begin_earlier_extents()?;
-            let result = call(&mut writer);
-            writer.finish().map(|()| result)
-        })
+        let mut writer = KeyWriter {
+            committer: self,
+            is_writing_extents: false,
+            unchecked_bytes: 0,
+            max_bytes: usize::MAX,
+            error: None,
+        };
+        writer.begin_earlier_extents();
+        let result = call(&mut writer);
+        writer.finish().map(|()| result)
     }
 }
 
-impl KeyWriter<'_, '_> {
+impl KeyWriter<'_> {
     pub(crate) fn limit_memory(&mut self, max_bytes: usize) {
         self.max_bytes = max_bytes;
     }
@@ -192,55 +181,31 @@ impl KeyWriter<'_, '_> {
             }
         } else if backlog.whole_bytes >= (limit / EXTENTS_DIVISOR).min(MAX_EXTENT_BYTES) {
             self.wait_for_extents()?;
-            self.begin_extents()?;
+            self.begin_extents();
         }
         Ok(())
     }
 
     /// The end of a call waits for the early write in progress. One that begins with the call has the most time.
-    fn begin_earlier_extents(&mut self) -> Result<(), Error> {
-        let backlog = self.committer.store().checkpoint_backlog();
-        if backlog.whole_bytes < MIN_EARLIER_EXTENT_BYTES {
-            return Ok(());
+    fn begin_earlier_extents(&mut self) {
+        if self.committer.store().checkpoint_backlog().whole_bytes >= MIN_EARLIER_EXTENT_BYTES {
+            self.begin_extents();
         }
-        self.begin_extents()
     }
 
-    fn begin_extents(&mut self) -> Result<(), Error> {
-        let store = self.committer.machine.state.store_mut();
-        let Some(extents) = store.begin_exclusive_extents() else { return Ok(()) };
-
-        // The thread gets its work only once it exists, because a failed start drops the closure.
-        let (sender, receiver) = mpsc::sync_channel::<ExtentWrite>(1);
-        let run = move || {
-            // All writes wait for the transaction.
-            threads::set_paced(false);
-            receiver.recv().expect("a thread that has started gets its work").run(&mut |_| ())
-        };
-        match threads::spawn_scoped(threads::Kind::Job, self.scope, run) {
-            Ok(thread) => {
-                sender.send(extents).expect("the thread waits for its work");
-                self.thread = Some(thread);
-                Ok(())
-            }
-            Err(_) => self.end_extents(extents.run(&mut |_| ())),
-        }
+    fn begin_extents(&mut self) {
+        self.is_writing_extents = self.committer.machine.state.begin_exclusive_extents();
     }
 
     fn wait_for_extents(&mut self) -> Result<(), Error> {
-        match self.join() {
-            Some(result) => self.end_extents(result),
-            None => Ok(()),
-        }
+        let Some(result) = self.wait_for_result() else { return Ok(()) };
+        let had_room = self.committer.write_database(|store| store.end_exclusive_extents(result))?;
+        if had_room { Ok(()) } else { Err(self.committer.no_space_in_database()) }
     }
 
-    fn join(&mut self) -> Option<ExtentResult> {
-        let thread = self.thread.take()?;
-        Some(thread.join().unwrap_or_else(|panicked| std::panic::resume_unwind(panicked)))
-    }
-
-    fn end_extents(&mut self, result: ExtentResult) -> Result<(), Error> {
-        self.committer.write_database(|store| store.end_exclusive_extents(result))
+    fn wait_for_result(&mut self) -> Option<Result<BackgroundWriteDone, engine::Error>> {
+        let is_writing = std::mem::take(&mut self.is_writing_extents);
+        is_writing.then(|| self.committer.machine.state.wait_for_exclusive_extents())
     }
 
     /// Returns the first error, unless the early write in progress has a failure of the storage.
@@ -249,7 +214,7 @@ impl KeyWriter<'_, '_> {
         if written.as_ref().is_err_and(Error::is_storage_failure) {
             // The store must not be changed any more. If the early write has poisoned the tree, its error names the
             // cause.
-            return match self.join() {
+            return match self.wait_for_result() {
                 Some(Err(cause @ (engine::Error::Io { .. } | engine::Error::Damaged { .. }))) => {
                     Err(self.committer.shared.paths.of_engine(cause))
                 }

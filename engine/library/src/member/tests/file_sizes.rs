@@ -62,7 +62,7 @@ mod long {
     }
 }
 
-/// The early writes of extents borrow the freelist, without which the gaps for a large value are unknown.
+/// A growth of the file borrows the freelist, without which the gaps for a large value are unknown.
 #[test]
 fn a_background_write_on_a_nearly_full_disk_causes_no_checkpoint() {
     let dir = memory_dir();

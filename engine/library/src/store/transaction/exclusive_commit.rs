@@ -84,7 +84,7 @@ impl Applied {
     /// Deletes a range, except for the keys that the buffer puts afterward. A revision changes a key at most once.
     fn delete_around_puts(
         &mut self,
-        writer: &mut KeyWriter<'_, '_>,
+        writer: &mut KeyWriter<'_>,
         writes: &Writes,
         range: &KeyRange,
     ) -> Result<()> {
@@ -97,7 +97,7 @@ impl Applied {
     /// Applies the last write of each key and the deleted ranges of the files, in key order.
     fn write_keys(
         &mut self,
-        writer: &mut KeyWriter<'_, '_>,
+        writer: &mut KeyWriter<'_>,
         writes: &Writes,
         sorted_files: &mut Merge,
     ) -> Result<()> {
@@ -123,7 +123,7 @@ impl Applied {
         Ok(())
     }
 
-    fn write_key(&mut self, writer: &mut KeyWriter<'_, '_>, key: &[u8], write: &Write<'_>) -> Result<()> {
+    fn write_key(&mut self, writer: &mut KeyWriter<'_>, key: &[u8], write: &Write<'_>) -> Result<()> {
         self.bytes += write.operation(key).txn_len();
         match &write.value {
             Some(value) => writer.put(key, value, write.lease.map_or(0, crate::LeaseId::get)),

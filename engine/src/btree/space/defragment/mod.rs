@@ -135,7 +135,7 @@ struct Job {
     /// The checkpoints that this round has waited for in the phases *move* and *drain*.
     pinned_waits: u32,
     drain_waits: u32,
-    /// The last slice stopped because an early write had borrowed the freelist.
+    /// The last slice stopped because a growth or a zeroing had borrowed the freelist.
     awaits_freelist: bool,
 }
 
@@ -251,7 +251,7 @@ impl Tree {
     pub(crate) fn defragment_awaits_read_ahead(&self) -> bool {
         let Some(job) = &self.defragmentation.job else { return false };
         let awaits_read_ahead = job.is_walking() && job.awaits_read_ahead(job.position.key());
-        awaits_read_ahead || (job.awaits_freelist && self.early.is_writing())
+        awaits_read_ahead || (job.awaits_freelist && self.is_writing() && !self.pages.is_checkpointing())
     }
 
     /// The next range to read ahead, on another thread and through the current or a later view.
@@ -399,14 +399,13 @@ impl Tree {
 
     /// What the caller must do while a background write has borrowed the freelist.
     fn wait_for_freelist(&self, job: &mut Job) -> Defragment {
-        job.awaits_freelist = self.early.is_writing();
+        job.awaits_freelist = !self.pages.is_checkpointing();
         if job.awaits_freelist { Defragment::More } else { Defragment::NeedsCheckpoint }
     }
 
     /// Whether a checkpoint contains the last move, and its swap has ended.
     fn moves_are_durable(&self, job: &Job) -> bool {
-        let is_checkpointing = self.is_writing() && !self.early.is_writing();
-        self.checkpoints.contains_epoch(job.last_move_epoch) && !is_checkpointing
+        self.checkpoints.contains_epoch(job.last_move_epoch) && !self.pages.is_checkpointing()
     }
 
     /// What stays of a file with this `target` length. The reserve is never given back to the file system, where

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 
 use super::{Defragment, Job, Phase};
 use crate::btree::Tree;
-use crate::btree::checkpoint::early_values::Origin;
 use crate::btree::page::{Page, PageRef, SpanRef, edit};
 use crate::btree::search::read::BucketView;
 use crate::btree::space::freelist::{Freelist, Search};
@@ -167,7 +166,7 @@ impl Tree {
             let copy = self.copy_span(span)?;
             self.retire_span(SpanRef::File(span))?;
             edit::set_span(self.pages.page_mut(leaf), index, SpanRef::Arena(copy));
-            self.early.queue(job.position.bucket(), key, copy, Origin::Other);
+            self.count_waiting(job.position.bucket(), copy);
             copied += range.pages as usize;
         }
         Ok(None)

@@ -10,7 +10,7 @@
 use base::mutants::fault;
 
 use super::Epochs;
-use super::slots::SlotState;
+use super::slots::{Contents, SlotState};
 use crate::btree::page::{HeaderOffset, Lines, Page, edit};
 use crate::btree::space::previous_copies::{KeptCopy, PreviousCopies};
 use crate::error::Error;
@@ -141,7 +141,7 @@ impl Epochs {
         // The state of a retired slot no longer says which headers the views use.
         assert!(!self.is_retired(slot), "slot {slot} is in the working state");
         // The readers of a span have a slice of all of it.
-        assert!(!self.slots.state(slot).is_span, "slot {slot} is a page");
+        assert!(self.slots.state(slot).contents == Contents::Page, "slot {slot} is a page");
         // The swap would replace the leaf by its copy in the file, which lacks the change.
         let is_in_checkpoint = self.is_in_checkpoint(slot);
         fault!(ShortcutFault::ChangesDuringCheckpoint, let is_in_checkpoint = false);

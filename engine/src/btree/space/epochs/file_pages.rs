@@ -216,7 +216,7 @@ impl FilePages {
 
     /// Adds the pages below `end`, which the file has. The freelist must not be borrowed.
     pub(in crate::btree) fn lengthen(&mut self, end: u64) {
-        self.freelist.as_mut().expect("no background write is in progress").extend_free(end);
+        self.freelist_mut().extend_free(end);
     }
 
     /// Shortens the freelist to `free_at_end` pages after the last page in use, but to at least `min_pages`. Returns
@@ -250,10 +250,20 @@ impl FilePages {
         };
         let hole = freelist.first_span(first, spare.min(*pages.end()))?;
         freelist.take(hole);
-        self.allocated = freelist.taken_pages();
-        self.add_pending_free(hole);
-        self.lent_pages += u64::from(hole.pages);
+        self.record_lent(hole);
         Some(hole)
+    }
+
+    /// For an allocation on the writer's thread. The freelist must not be borrowed.
+    pub(in crate::btree) fn freelist_mut(&mut self) -> &mut Freelist {
+        self.freelist.as_mut().expect("no background write is in progress")
+    }
+
+    /// Lends pages that were just taken from the freelist.
+    pub(in crate::btree) fn record_lent(&mut self, range: PageRange) {
+        self.allocated = self.freelist_mut().taken_pages();
+        self.add_pending_free(range);
+        self.lent_pages += u64::from(range.pages);
     }
 
     pub(in crate::btree) fn take_back_lent(&mut self, range: PageRange) {
@@ -275,7 +285,7 @@ impl FilePages {
 
 /// Lending the freelist to a background write.
 impl FilePages {
-    pub(in crate::btree) fn lend_for_early_write(&mut self) -> Option<Freelist> {
+    pub(in crate::btree) fn lend_freelist(&mut self) -> Option<Freelist> {
         self.freelist.take()
     }
 
@@ -292,10 +302,10 @@ impl FilePages {
         Some(freelist)
     }
 
-    /// Takes back the freelist from an early write or an aborted checkpoint.
+    /// Takes back the freelist from any write but a completed checkpoint.
     pub(super) fn take_back(&mut self, freelist: Freelist) {
         self.set_freelist(freelist);
-        // Early writes are frequent and supersede nothing, and `awaiting` can have megabytes.
+        // Other writes supersede nothing, and `awaiting` can have megabytes.
         if self.superseded.is_empty() {
             return;
         }
@@ -391,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn an_early_write_does_not_copy_the_list_of_retired_pages() {
+    fn a_growth_does_not_copy_the_list_of_retired_pages() {
         let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
         put_large(&mut store);
         store.checkpoint_now().unwrap();
@@ -401,8 +411,8 @@ mod tests {
         let before = list(&store);
         assert!(before.1 > 0);
 
-        let done = store.begin_extents_as_they_are(1 << 20).unwrap().run(&mut |_| ()).unwrap();
-        store.end_extents(done).unwrap();
+        store.tree.begin_growth().unwrap().run().unwrap();
+        store.tree.take_back_borrowed();
         assert_eq!(list(&store), before);
     }
 }

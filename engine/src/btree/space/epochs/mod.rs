@@ -33,8 +33,8 @@
 //! the page.
 //!
 //! It is assumed that every thread reads pages only through a view that it holds, and that the writer retires each page
-//! exactly once. A checkpoint holds its view like a reader. An early write has no view, and its values are retired only
-//! when it ends (`checkpoint::early_values`).
+//! exactly once. A checkpoint holds its view like a reader. An early write has no view, and pins only its
+//! values.
 //!
 //! # Crash safety
 //!
@@ -52,12 +52,14 @@
 //! | `views` | the published views, and the pages that are parked with each |
 //! | `file_pages` | the freelist of the file, and the pages that await a checkpoint |
 //! | `uncommitted_pages` | the file pages of an exclusive write, which may be aborted |
+//! | `pinned_spans` | the values that an early write is reading |
 //! | `slots` | the free slots of the arena, and their memory |
 //! | `copies` | how a published arena page gets its next version |
 #![expect(unsafe_code, reason = "only the epochs know when no view contains a slot")]
 
 mod copies;
 mod file_pages;
+mod pinned_spans;
 mod slots;
 mod uncommitted_pages;
 mod views;
@@ -67,7 +69,9 @@ use std::sync::Arc;
 use base::mutants::fault;
 use copies::CopyHistory;
 use file_pages::FilePages;
-use slots::{SlotState, Slots};
+use pinned_spans::PinnedSpans;
+pub(in crate::btree) use pinned_spans::SpanPin;
+use slots::{Contents, SlotState, Slots};
 use uncommitted_pages::ExclusivePages;
 use views::Views;
 
@@ -115,6 +119,7 @@ pub(crate) struct Epochs {
     to_reclaim: Vec<Vec<Garbage>>,
     /// The number of pages that were retired since the last sweep.
     newly_retired: usize,
+    pinned: Option<PinnedSpans>,
     /// Set while an exclusive write is open.
     exclusive: Option<Box<ExclusivePages>>,
 }
@@ -131,6 +136,7 @@ impl Epochs {
             dirty: 0,
             to_reclaim: Vec::new(),
             newly_retired: 0,
+            pinned: None,
             exclusive: None,
         }
     }
@@ -159,7 +165,23 @@ impl Epochs {
 
     /// Allocates the consecutive slots of a span for the epoch being built.
     pub(crate) fn alloc_span(&mut self, pages: u32) -> Result<ArenaSlot, Error> {
-        self.alloc(pages, SlotState::SPAN)
+        self.alloc(pages, SlotState { contents: Contents::Span, ..SlotState::PAGE })
+    }
+
+    /// Like [`Epochs::alloc_span`], for the open value.
+    pub(crate) fn alloc_open_span(&mut self, pages: u32) -> Result<ArenaSlot, Error> {
+        self.alloc(pages, SlotState { contents: Contents::OpenSpan, ..SlotState::PAGE })
+    }
+
+    /// Whether a span of the working state is from [`Epochs::alloc_open_span`].
+    pub(crate) fn was_open(&self, first: ArenaSlot) -> bool {
+        self.slots.state(first).contents == Contents::OpenSpan
+    }
+
+    /// The epoch in which the slot was allocated.
+    #[inline]
+    pub(crate) fn birth(&self, slot: ArenaSlot) -> u64 {
+        self.slots.arena.birth(slot)
     }
 
     fn alloc(&mut self, pages: u32, state: SlotState) -> Result<ArenaSlot, Error> {
@@ -179,12 +201,14 @@ impl Epochs {
     /// Retires arena slots that the working state no longer refers to.
     pub(crate) fn retire_slots(&mut self, slots: SlotRange) {
         let garbage = self.mark_retired(slots, None);
-        self.park(garbage);
+        self.park_unless_pinned(slots.first, garbage);
     }
 
+    /// Like [`Epochs::retire_slots`], for a leaf or branch.
     #[inline]
     pub(crate) fn retire_slot(&mut self, slot: ArenaSlot) {
-        self.retire_slots(SlotRange::single(slot));
+        let garbage = self.mark_retired(SlotRange::single(slot), None);
+        self.park(garbage);
     }
 
     /// The caller must park the result. For `copy`, see [`Location::Arena`].
@@ -234,7 +258,7 @@ impl Epochs {
         fault!(EngineFault::ReuseUnderReader, return unsafe { self.free(garbage) });
         let is_parked = self.views.try_park(garbage);
         if !is_parked {
-            // SAFETY: no view from its birth to its retirement is left. An early write defers the retirement.
+            // SAFETY: no view from its birth to its retirement is left. A pinned span is not parked.
             unsafe { self.free(garbage) };
         }
     }
@@ -323,7 +347,12 @@ impl Epochs {
         Some(freelist)
     }
 
-    /// Takes back the freelist from an early write or an aborted checkpoint.
+    /// Whether a checkpoint or its swap is in progress.
+    pub(crate) fn is_checkpointing(&self) -> bool {
+        self.views.checkpoint_epoch().is_some()
+    }
+
+    /// Takes back the freelist from any write but a completed checkpoint.
     pub(crate) fn take_back_freelist(&mut self, freelist: Freelist) {
         self.file.take_back(freelist);
         self.views.set_checkpoint_epoch(None);

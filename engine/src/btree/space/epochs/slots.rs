@@ -27,11 +27,19 @@ const MAX_RECENT_SLOTS: usize = 1024;
 /// The previous copies may take this fraction of the arena.
 const SPARE_DIVISOR: usize = 16;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Contents {
+    Page,
+    Span,
+    /// A span that is or was the open value.
+    OpenSpan,
+}
+
 /// What the writer knows about an allocated slot, besides its birth.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlotState {
     pub(super) is_retired: bool,
-    pub(super) is_span: bool,
+    pub(super) contents: Contents,
     /// The newest header of a leaf.
     pub(super) header: HeaderOffset,
     /// The epochs from its birth to its last patch or extension; 0 if it has had none.
@@ -39,9 +47,12 @@ pub(super) struct SlotState {
 }
 
 impl SlotState {
-    pub(super) const PAGE: SlotState =
-        SlotState { is_retired: false, is_span: false, header: HeaderOffset::START, changed_after: 0 };
-    pub(super) const SPAN: SlotState = SlotState { is_span: true, ..SlotState::PAGE };
+    pub(super) const PAGE: SlotState = SlotState {
+        is_retired: false,
+        contents: Contents::Page,
+        header: HeaderOffset::START,
+        changed_after: 0,
+    };
     pub(super) const RETIRED: SlotState = SlotState { is_retired: true, ..SlotState::PAGE };
 }
 

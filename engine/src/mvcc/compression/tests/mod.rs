@@ -119,7 +119,7 @@ fn maintenance_and_exports_yield_to_requests() {
     });
     let expected = [
         ("cache/read_ahead.rs", 1),
-        ("checkpoint/page_writer.rs", 1),
+        ("checkpoint/chunk_writer.rs", 1),
         ("checkpoint/read_back.rs", 1),
         ("compression/job.rs", 2),
         ("export/copied_records.rs", 1),

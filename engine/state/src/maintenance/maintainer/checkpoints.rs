@@ -1,10 +1,10 @@
 //! Keeps the database from getting ahead of the log, and has the writes that the owner waits for: the last checkpoint,
-//! and the spills of a batch (`apply/spills.rs`).
+//! the spills of a batch (`apply/spills.rs`), and the extents of an exclusive write.
 
 use std::time::Duration;
 
 use base::mutants::fault;
-use engine::{BackgroundWrite, Error, Store, Write, WriteOutcome};
+use engine::{BackgroundWrite, BackgroundWriteDone, Error, Store, Write, WriteOutcome};
 
 use super::Maintainer;
 use super::report::log_write;
@@ -120,6 +120,19 @@ impl Maintainer {
             self.written = Some(outcome);
         }
         write.spill(on_chunk)
+    }
+
+    /// Starts to write the closed extents of the exclusive write, without pauses. Returns whether there are any.
+    pub(crate) fn begin_exclusive_extents(&mut self, store: &mut Store) -> bool {
+        let Some(extents) = store.begin_exclusive_extents() else { return false };
+        self.writer.set_pace(u64::MAX, false);
+        self.begin_write(BackgroundWrite::Extents(extents));
+        true
+    }
+
+    /// Call it once after each write that [`Maintainer::begin_exclusive_extents`] has begun.
+    pub(crate) fn wait_for_exclusive_extents(&mut self) -> Result<BackgroundWriteDone, Error> {
+        self.wait_for_write().expect("no step takes the result during an exclusive write")
     }
 
     /// For a batch that cannot continue until the disk has space.

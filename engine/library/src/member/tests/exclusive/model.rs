@@ -16,7 +16,7 @@ fn random_key(rng: &mut ChaCha8Rng) -> String {
     format!("key/{:03}", rng.random_range(0..700))
 }
 
-fn write_randomly(rng: &mut ChaCha8Rng, writer: &mut KeyWriter<'_, '_>, model: &mut Model, lease: i64) {
+fn write_randomly(rng: &mut ChaCha8Rng, writer: &mut KeyWriter<'_>, model: &mut Model, lease: i64) {
     let key = random_key(rng).into_bytes();
     match rng.random_range(0..200) {
         0 => {
