@@ -2,6 +2,9 @@
 //!
 //! Any combination of shrunk values is valid, also for a file that was written with others. The model in
 //! `tests/store/model` takes every path, and finds the bug that is planted in it.
+//!
+//! Not listed are the limits of formats, the numbers that only set a pace or a capacity, and the sizes of direct reads,
+//! which need a device (`tests/store/cold_file.rs`).
 
 base::thresholds! {
     // The shape of the base.
@@ -25,6 +28,12 @@ base::thresholds! {
     /// Ascending puts that take less than this fraction of a partition go to the young layer.
     MIN_LOAD_DIVISOR: usize = 4, shrunk = 4..=64;
 
+    /// A small store has smaller partitions, down to this size.
+    MIN_PARTITION_BYTES: u64 = 64 << 10, shrunk = 4 << 10..=32 << 10;
+    /// A record of this length stays in its extent, and its entry only refers to it. So it is never copied. Stored
+    /// counters depend on it, so it does not shrink.
+    KEPT_RECORD_BYTES: usize = 32 << 10, shrunk = 32 << 10..=32 << 10;
+
     // The progress of the sweep.
 
     /// The largest window, unless the memory or the disk demands a smaller one.
@@ -39,6 +48,12 @@ base::thresholds! {
     MIN_LENT_BYTES: u64 = 8 << 20, shrunk = 16 << 10..=64 << 10;
     /// The data of this many partitions does not count for the lag. The files of a small store have no room for one.
     UNLAGGED_PARTITIONS: u64 = 64, shrunk = 0..=2;
+    /// The shortest rotation where the memory allows it. A small store would otherwise be rewritten many times a second.
+    SHORT_ROTATION_BYTES: u64 = 24 << 20, shrunk = 16 << 10..=256 << 10;
+    /// Writes may always be this far ahead of the sweep.
+    MIN_LEAD_BYTES: u64 = 8 << 20, shrunk = 4 << 10..=64 << 10;
+    /// Closing runs no step in a larger store, because a step may rewrite a whole partition.
+    MAX_CLOSING_SWEEP_BYTES: u64 = 16 << 20, shrunk = 16 << 10..=256 << 10;
 
     // Reads.
 
@@ -95,4 +110,62 @@ base::thresholds! {
     MIN_ZSTD_BYTES: usize = 2 << 10, shrunk = 64..=512;
     /// This many decompressed records of a view have their own allocations, so a view that reads little reserves nothing.
     UNSHARED_RECORDS: usize = 16, shrunk = 1..=4;
+    /// The most plain bytes in a job, plus one extent. A longer backlog is left to a rewrite.
+    MAX_JOB_BYTES: usize = 4 << 20, shrunk = 16 << 10..=256 << 10;
+    /// A thread gets at least this many extents of a job, which take much longer than its start.
+    MIN_PART_EXTENTS: usize = 16, shrunk = 1..=2;
+    /// After this many plain values in a row that do not compress, only a sample of them is tried.
+    MAX_UNCOMPRESSED_VALUES: u32 = 64, shrunk = 1..=4;
+    /// A dictionary of this length seldom stays in the cache of a core, so its sources are prefetched.
+    LARGE_DICTIONARY_BYTES: usize = 256 << 10, shrunk = 256..=4 << 10;
+
+    // Background writes.
+
+    /// The size of an early write of extents: about a hundred extents, in chunks that do not delay commits.
+    EARLY_WRITE_BYTES: usize = 4 << 20, shrunk = 16 << 10..=256 << 10;
+    /// The most values in an early write of a limited size. The writer's thread looks each one up afterward.
+    MAX_EARLY_VALUES: usize = 2048, shrunk = 1..=4;
+    /// A checkpoint that is due waits for at most this many jobs of compression, which shrink what it writes.
+    MAX_POSTPONEMENTS: u32 = 32, shrunk = 0..=2;
+    /// At full speed, a checkpoint starts to free at least this many bytes.
+    MIN_REPLACED_BYTES: u64 = 64 << 20, shrunk = 8 << 10..=128 << 10;
+    /// A checkpoint begins at this many records, which limits a replay to a few seconds.
+    MAX_REPLAY_RECORDS: u64 = 1_000_000, shrunk = 32..=512;
+    /// The reads of a read-back for one thread. Starting it takes about as long as one read of a fast device.
+    READS_PER_THREAD: usize = 16, shrunk = 1..=4;
+    /// The pages that one background write overwrites with zeros: 16 MiB.
+    MAX_ZEROED_PAGES: u32 = 4096, shrunk = 4..=64;
+
+    // The file.
+
+    /// The shortest file that is written in long spans, and the space that its disk must have besides a tenth of the file.
+    LARGE_FILE_BYTES: u64 = 1 << 30, shrunk = 128 << 10..=2 << 20;
+    /// Files up to this size are never defragmented automatically.
+    SMALL_FILE_BYTES: u64 = 16 << 20, shrunk = 128 << 10..=1 << 20;
+    /// Before closing, pages are moved only in a tree with at most this many in use (32 MiB).
+    MAX_CLOSING_PAGES: u64 = 8192, shrunk = 16..=128;
+
+    // The tree.
+
+    /// Readers add a leaf to the table of spans after this many searches. That costs as much as about 30 searches.
+    MISSES_PER_LEAF: usize = 256, shrunk = 1..=8;
+    /// Limits that table to about 32 MiB: at least 16 GiB of history, or 4 GiB in extents of one page.
+    MAX_TABLE_SPANS: usize = 1 << 20, shrunk = 2..=16;
+    /// A publish checks this many retired pages, and twice as many as were retired since the last one. So the queue shrinks.
+    RECLAIM_PAGES: usize = 1024, shrunk = 1..=8;
+    /// A publish checks at most this many older views.
+    CHECKED_VIEWS: usize = 256, shrunk = 2..=4;
+    /// The most bitmaps of the pages that spills have retired. Only views that are held at the same time need several.
+    MAX_BIRTHS: usize = 8, shrunk = 1..=2;
+    /// The most slots that count as recently freed.
+    MAX_RECENT_SLOTS: usize = 1024, shrunk = 1..=8;
+    /// The most reads that one round of parallel lookups collects.
+    MAX_ROUND_READS: usize = 128, shrunk = 1..=4;
+    /// This ends the rounds even if pages are evicted as fast as they arrive.
+    MAX_LOOKUP_ROUNDS: usize = 32, shrunk = 1..=4;
+    /// The most previous copies of pages that are kept: 16 MiB.
+    MAX_PREVIOUS_COPIES: usize = 4096, shrunk = 2..=16;
+    /// The pages that a defragmentation moves between two checkpoints (256 MiB). The checkpoint frees their old locations.
+    /// They do not all stay in memory, because spans are written early.
+    MAX_MOVED_PAGES: usize = 65536, shrunk = 8..=64;
 }

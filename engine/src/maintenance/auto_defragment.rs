@@ -11,10 +11,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::mvcc::Sizes;
+use base::thresholds::crossed;
 
-/// Files up to this size are never defragmented automatically.
-const SMALL_BYTES: u64 = 16 << 20;
+use crate::mvcc::Sizes;
+use crate::thresholds::SMALL_FILE_BYTES;
 
 /// The threshold: the file exceeds its live data by more than a quarter. A defragmentation then shrinks it as far as
 /// possible.
@@ -88,6 +88,7 @@ impl AutoDefragment {
             }
             return false;
         }
+        crossed!(SMALL_FILE_BYTES);
         let since = *self.since.get_or_insert(now);
         now >= self.due_at(since)
     }
@@ -158,7 +159,7 @@ pub(super) fn would_refill(sizes: Sizes, new_bytes: u64, time: Duration) -> bool
 
 /// The length of the file above which a defragmentation may start.
 fn threshold(sizes: Sizes) -> u64 {
-    (sizes.live_bytes + sizes.live_bytes / SLACK_DIVISOR).max(SMALL_BYTES)
+    (sizes.live_bytes + sizes.live_bytes / SLACK_DIVISOR).max(SMALL_FILE_BYTES.get())
 }
 
 fn exceeds_threshold(sizes: Sizes) -> bool {

@@ -14,9 +14,6 @@ const MAX_DEFAULT_DIRTY_BYTES: u64 = 1 << 30;
 /// An index may stay dirty if it takes at most this fraction of the memory.
 const DIRTY_INDEX_DIVISOR: u64 = 8;
 
-/// A checkpoint starts at this many new records, or at this many bytes of them, at the latest. That bounds the time of a
-/// replay to a few seconds.
-pub(super) const MAX_REPLAY_RECORDS: u64 = 1_000_000;
 const MAX_REPLAY_BYTES: u64 = 768 << 20;
 
 /// Writes are never rejected below this many dirty bytes, however small `dirty_bytes` is.

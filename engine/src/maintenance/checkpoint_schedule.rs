@@ -12,23 +12,27 @@
 
 use std::time::{Duration, Instant};
 
-use super::checkpoint_policy::{CheckpointPolicy, MAX_REPLAY_RECORDS, MemoryPressure};
+use base::thresholds::crossed;
+
+use super::checkpoint_policy::{CheckpointPolicy, MemoryPressure};
 use crate::mvcc::CheckpointBacklog;
+use crate::thresholds::{EARLY_WRITE_BYTES, MAX_REPLAY_RECORDS, MIN_REPLACED_BYTES};
 
 /// The spacing as a multiple of the last checkpoint's duration, up to [`CheckpointPolicy::interval`]. With random
 /// writes over a million keys, every checkpoint rewrites all their leaves.
 const SPACING_FACTOR: u32 = 8;
 
-/// The size of an early write of extents: about a hundred extents, in chunks that do not delay commits.
-pub(super) const EXTENTS_BYTES: usize = 4 << 20;
-
 /// The size of an early write at full speed, or with a backlog. The writer is idle between two writes, until the next
 /// step.
-pub(super) const MAX_EXTENTS_BYTES: usize = 8 * EXTENTS_BYTES;
+pub(super) fn max_early_write_bytes() -> usize {
+    8 * EARLY_WRITE_BYTES.get()
+}
 
 /// A defragmentation pauses while this many bytes of its extents are waiting and half of `dirty_bytes` is used. It would
-/// only fill the other half. At [`MAX_EXTENTS_BYTES`] it always pauses, because new extents wait behind its own.
-const MAX_WAITING_BYTES: usize = 4 * EXTENTS_BYTES;
+/// only fill the other half. At [`max_early_write_bytes`] it always pauses, because new extents wait behind its own.
+fn max_waiting_bytes() -> usize {
+    4 * EARLY_WRITE_BYTES.get()
+}
 
 /// The dirty bytes that one slice of defragmentation may add: extents and the tree pages above them.
 const SLICE_BYTES: u64 = 1 << 20;
@@ -42,13 +46,11 @@ fn has_space(backlog: CheckpointBacklog) -> bool {
     backlog.dirty_bytes as u64 + SLICE_BYTES + margin <= backlog.room_bytes
 }
 
-/// At full speed, a checkpoint starts to free at least this many bytes.
-const MIN_FREED_BYTES: u64 = 64 << 20;
-
 /// Whether a checkpoint frees twice what it writes. The next runs then fill the freed pages, and a
 /// defragmentation need not move them from the end of the file.
 pub(super) fn frees_much(backlog: CheckpointBacklog) -> bool {
-    backlog.replaced_bytes / 2 >= backlog.dirty_bytes as u64 && backlog.replaced_bytes >= MIN_FREED_BYTES
+    backlog.replaced_bytes / 2 >= backlog.dirty_bytes as u64
+        && backlog.replaced_bytes >= MIN_REPLACED_BYTES.get()
 }
 
 /// How urgently another component needs a checkpoint.
@@ -180,11 +182,13 @@ impl Schedule {
     /// Whether a limit on space, memory or the replay overrides the spacing.
     fn cannot_wait(&self, backlog: CheckpointBacklog) -> bool {
         let policy = &self.policy;
-        let has_long_replay =
-            backlog.record_bytes >= policy.max_record_bytes() || self.records_to_replay >= MAX_REPLAY_RECORDS;
+        if self.records_to_replay >= MAX_REPLAY_RECORDS.get() {
+            crossed!(MAX_REPLAY_RECORDS);
+            return true;
+        }
         self.extents_out_of_space
             || policy.load(backlog.dirty_bytes) > MemoryPressure::Normal
-            || has_long_replay
+            || backlog.record_bytes >= policy.max_record_bytes()
             || backlog.replaced_bytes >= self.max_replaced_bytes()
     }
 
@@ -198,7 +202,11 @@ impl Schedule {
     pub(super) fn extents_are_due(&self, backlog: CheckpointBacklog, moves: Moves) -> bool {
         // A defragmentation may be waiting for the free space that an early write reserves.
         let is_awaited = moves == Moves::Waiting && backlog.whole_bytes > 0 && !has_space(backlog);
-        self.had_space() && (is_awaited || backlog.whole_bytes >= EXTENTS_BYTES)
+        let is_due = backlog.whole_bytes >= EARLY_WRITE_BYTES.get();
+        if is_due {
+            crossed!(EARLY_WRITE_BYTES);
+        }
+        self.had_space() && (is_awaited || is_due)
     }
 
     /// Whether a defragmentation may continue. It uses new pages before it frees old ones, and only a checkpoint frees
@@ -207,9 +215,8 @@ impl Schedule {
     /// an early write runs out of space, a checkpoint comes first.
     pub(super) fn may_defragment(&self, backlog: CheckpointBacklog) -> bool {
         let is_half_full = backlog.dirty_bytes >= self.policy.dirty_bytes / 2;
-        let max_waiting_bytes = if is_half_full { MAX_WAITING_BYTES } else { MAX_EXTENTS_BYTES };
-        let would_fill_memory =
-            backlog.whole_bytes.saturating_sub(self.new_extent_bytes) >= max_waiting_bytes;
+        let max_bytes = if is_half_full { max_waiting_bytes() } else { max_early_write_bytes() };
+        let would_fill_memory = backlog.whole_bytes.saturating_sub(self.new_extent_bytes) >= max_bytes;
         let is_first_slice = backlog.whole_bytes == 0;
         self.had_space() && !self.is_running && !would_fill_memory && (is_first_slice || has_space(backlog))
     }
@@ -419,18 +426,27 @@ mod tests {
         let now = Instant::now();
         let mut schedule = Schedule::new(CheckpointPolicy::default(), now);
         let with = |whole_bytes| CheckpointBacklog { whole_bytes, ..backlog(whole_bytes, 1) };
-        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES - 1), Moves::Idle));
-        assert!(schedule.extents_are_due(with(EXTENTS_BYTES), Moves::Idle));
+        assert!(!schedule.extents_are_due(with(EARLY_WRITE_BYTES.get() - 1), Moves::Idle));
+        assert!(schedule.extents_are_due(with(EARLY_WRITE_BYTES.get()), Moves::Idle));
         // Only a checkpoint can free space, so one is due immediately.
         let few = with(1);
         assert!(!schedule.is_due(now, few, Urgency::No));
         schedule.extents_found_no_space();
         assert!(schedule.is_due(now, few, Urgency::No));
-        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES), Moves::Idle) && !schedule.may_defragment(few));
+        assert!(
+            !schedule.extents_are_due(with(EARLY_WRITE_BYTES.get()), Moves::Idle)
+                && !schedule.may_defragment(few)
+        );
         schedule.found_no_space(now);
-        assert!(!schedule.extents_are_due(with(EXTENTS_BYTES), Moves::Idle) && !schedule.may_defragment(few));
+        assert!(
+            !schedule.extents_are_due(with(EARLY_WRITE_BYTES.get()), Moves::Idle)
+                && !schedule.may_defragment(few)
+        );
         schedule.completed(now);
-        assert!(schedule.extents_are_due(with(EXTENTS_BYTES), Moves::Idle) && schedule.may_defragment(few));
+        assert!(
+            schedule.extents_are_due(with(EARLY_WRITE_BYTES.get()), Moves::Idle)
+                && schedule.may_defragment(few)
+        );
     }
 
     #[test]
@@ -439,15 +455,18 @@ mod tests {
         let mut schedule = Schedule::new(CheckpointPolicy::default(), now);
         let half = schedule.policy().dirty_bytes / 2;
         let with = |dirty_bytes, whole_bytes| CheckpointBacklog { whole_bytes, ..backlog(dirty_bytes, 1) };
-        assert!(schedule.may_defragment(with(half, MAX_WAITING_BYTES - 1)));
+        assert!(schedule.may_defragment(with(half, max_waiting_bytes() - 1)));
         assert!(
-            schedule.may_defragment(with(half - 1, MAX_WAITING_BYTES)),
+            schedule.may_defragment(with(half - 1, max_waiting_bytes())),
             "it continues even on a slow disk"
         );
-        assert!(!schedule.may_defragment(with(half, MAX_WAITING_BYTES)));
-        assert!(!schedule.may_defragment(with(half - 1, MAX_EXTENTS_BYTES)));
-        schedule.new_extent_bytes = MAX_EXTENTS_BYTES;
-        assert!(schedule.may_defragment(with(half, MAX_EXTENTS_BYTES)), "a fast writer does not stop it");
+        assert!(!schedule.may_defragment(with(half, max_waiting_bytes())));
+        assert!(!schedule.may_defragment(with(half - 1, max_early_write_bytes())));
+        schedule.new_extent_bytes = max_early_write_bytes();
+        assert!(
+            schedule.may_defragment(with(half, max_early_write_bytes())),
+            "a fast writer does not stop it"
+        );
         schedule.begun(now);
         assert!(!schedule.may_defragment(with(0, 0)));
         schedule.completed(now);

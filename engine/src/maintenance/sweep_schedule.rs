@@ -19,14 +19,14 @@ use base::thresholds::crossed;
 
 use crate::error::Error;
 use crate::mvcc::{Store, SweepPace, SweepPurpose, SweepStep};
-use crate::thresholds::{MIN_LENT_BYTES, UNLAGGED_PARTITIONS};
+use crate::thresholds::{
+    EARLY_WRITE_BYTES, MIN_LEAD_BYTES, MIN_LENT_BYTES, SHORT_ROTATION_BYTES, UNLAGGED_PARTITIONS,
+};
 
 const MEMORY_DIVISOR: u64 = 4;
 const DATA_DIVISOR: u64 = 3;
 const LIVE_DIVISOR: u64 = 2;
 const MIN_ROTATION_BYTES: u64 = 2 << 20;
-/// Where the memory allows it. A small store would otherwise be rewritten many times a second.
-const SHORT_ROTATION_BYTES: u64 = 24 << 20;
 const MAX_ROTATION_BYTES: u64 = 512 << 20;
 /// Beside writes, one rotation moves at most this percentage of its usual records.
 const WINDOW_PERCENT: u64 = 150;
@@ -34,13 +34,13 @@ const WINDOW_PERCENT: u64 = 150;
 const HEAD_BYTES: u64 = 100;
 /// Writes may be ahead by this fraction of a rotation, and by at least [`MIN_LEAD_BYTES`].
 const LEAD_DIVISOR: u64 = 4;
-const MIN_LEAD_BYTES: u64 = 8 << 20;
 /// The pages that are lent to the steps have this fraction of the data. They should last for a checkpoint.
 const LENT_DIVISOR: u64 = 12;
 const MAX_LENT_BYTES: u64 = 384 << 20;
 /// What a step may need of them.
 const STEP_BYTES: u64 = 4 << 20;
-const MAX_UNWRITTEN_BYTES: usize = 16 << 20;
+/// No step begins while the runs in memory would fill more than this many early writes.
+const MAX_UNWRITTEN_WRITES: usize = 4;
 /// The lag has at most the writes of about this time, so the sweep follows a light load closely.
 const LAG_TIME: Duration = Duration::from_secs(120);
 const IDLE_AFTER: Duration = Duration::from_secs(1);
@@ -111,8 +111,8 @@ impl SweepSchedule {
         // A backlog must not make the rotation longer.
         let by_data = (store.tree.in_use_bytes() / DATA_DIVISOR)
             .min(store.estimate_live_bytes() / LIVE_DIVISOR)
-            .max(SHORT_ROTATION_BYTES);
-        let rotation_memory = by_memory.min(by_data).clamp(MIN_ROTATION_BYTES, MAX_ROTATION_BYTES);
+            .max(SHORT_ROTATION_BYTES.get());
+        let rotation_memory = by_memory.clamp(MIN_ROTATION_BYTES, MAX_ROTATION_BYTES).min(by_data);
         let record_bytes = store.average_record_bytes().unwrap_or(HEAD_BYTES);
         self.rotation_bytes = rotation_memory * record_bytes / (record_bytes + HEAD_BYTES);
 
@@ -129,7 +129,12 @@ impl SweepSchedule {
             self.paid_bytes.clamp(store.sweep.swept_bytes(), compacted + self.rotation_bytes / LEAD_DIVISOR);
         let paid = self.paid_bytes.min(store.sweep.swept_bytes() + self.rotation_bytes);
         self.debt_bytes = compacted.saturating_sub(paid);
-        let factor = if self.debt_bytes > self.rotation_bytes { 2 } else { 1 };
+        let factor = if self.debt_bytes > self.rotation_bytes {
+            crossed!(SHORT_ROTATION_BYTES);
+            2
+        } else {
+            1
+        };
         self.lead_bytes = (self.lead_bytes + factor * new_bytes).min(self.debt_bytes);
 
         let read_bytes = store.take_delta_read_bytes() * if self.is_idle { IDLE_FOLD_FACTOR } else { 1 };
@@ -162,8 +167,12 @@ impl SweepSchedule {
     /// Whether writes that add data must wait.
     pub(super) fn is_behind(&self, store: &Store) -> bool {
         // A full disk has its own rules for writes.
-        self.lead_bytes > (self.rotation_bytes / LEAD_DIVISOR).max(MIN_LEAD_BYTES)
-            && store.tree.disk_state().can_grow()
+        let max_lead_bytes = (self.rotation_bytes / LEAD_DIVISOR).max(MIN_LEAD_BYTES.get());
+        let is_behind = self.lead_bytes > max_lead_bytes && store.tree.disk_state().can_grow();
+        if is_behind {
+            crossed!(MIN_LEAD_BYTES);
+        }
+        is_behind
     }
 
     /// Whether the steps depend on lent pages, of which they get more only between two background writes.
@@ -202,7 +211,8 @@ impl SweepSchedule {
     ) -> Result<Option<SweepStep>, Error> {
         // Runs that have found no lent pages wait in memory for an early write.
         if self.running >= max_steps
-            || store.tree.early_bytes() - store.tree.appended_early_bytes() > MAX_UNWRITTEN_BYTES
+            || store.tree.early_bytes() - store.tree.appended_early_bytes()
+                > MAX_UNWRITTEN_WRITES * EARLY_WRITE_BYTES.get()
         {
             return Ok(None);
         }

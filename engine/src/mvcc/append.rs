@@ -2,7 +2,6 @@
 
 use base::mutants::fault;
 
-use super::base::KEPT_RECORD_BYTES;
 use super::inconsistencies::{inconsistent, malformed_extent};
 use super::layout::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES, Length, Location};
 use super::layout::record::NewRecord;
@@ -12,6 +11,7 @@ use crate::btree::{CopyingCursor, Tree};
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, PAGE_BYTES};
 use crate::schema;
+use crate::thresholds::KEPT_RECORD_BYTES;
 
 /// The size in pages of the span of an open extent: the largest extent, a second copy of its directory, and one page
 /// for rounding. Only written pages use memory.
@@ -120,7 +120,7 @@ impl Store {
         let needs_single_page = record.is_tombstone() && self.tree.is_short_of_spans();
         let length = if needs_single_page { Length::Shortest } else { Length::Normal };
         // A record that the base will keep gets an extent of its own.
-        let is_kept = bytes >= KEPT_RECORD_BYTES;
+        let is_kept = bytes >= KEPT_RECORD_BYTES.real();
         if is_kept || !self.appender.accepts(revision, bytes, length) || self.appender.has_kept_record {
             self.close_tail()?;
             self.appender.tail = Some(self.open_tail(revision, bytes, length, is_kept)?);
@@ -135,7 +135,7 @@ impl Store {
     /// The checksum of the record that was just appended, if the sweep will copy it.
     #[inline]
     fn checksum_of_appended(&self, location: Location) -> Option<u32> {
-        if location.len as usize >= KEPT_RECORD_BYTES {
+        if location.len as usize >= KEPT_RECORD_BYTES.real() {
             return None;
         }
         Some(crc32fast::hash(self.tree.open_value()?.front.get(location.in_records())?))

@@ -27,10 +27,10 @@ impl Store {
         self.exclusive = Some(ExclusiveWrite::default());
     }
 
-    /// The number of changes of the exclusive write, if one is open.
+    /// The number of changes of the exclusive write, if one is open. It includes the puts that wait for a direct load.
     #[inline]
     pub fn exclusive_changes(&self) -> Option<i64> {
-        self.exclusive.map(|write| write.change_count)
+        self.exclusive.map(|write| write.change_count + self.sweep.count_waiting_puts() as i64)
     }
 
     fn open_exclusive(&self) -> ExclusiveWrite {

@@ -17,6 +17,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize};
 
+use base::thresholds::crossed;
+
 use super::read_mode::{OnMiss, ReadContext, ReadMode};
 use super::scan_pages::direct_read_from;
 use crate::btree::page::Page;
@@ -27,6 +29,7 @@ use crate::btree::verified::Trust;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{CacheChecks, FilePage, PageRange};
+use crate::thresholds::MAX_LOOKUP_ROUNDS;
 
 /// It is well below the page cache of the smallest member.
 const EXPIRY_BYTES: u64 = 32 << 20;
@@ -36,8 +39,6 @@ const MAX_SHARED_READS: usize = 256;
 pub(super) const MAX_PAGES_IN_FLIGHT: u32 = (4 << 20) / PAGE_BYTES as u32;
 /// One read covers two ranges if at most this many pages (16 KiB) lie between them. Those pages are never used.
 pub(in crate::btree) const READ_GAP_PAGES: u32 = 4;
-/// This ends the rounds even if pages are evicted as fast as they arrive.
-const MAX_ROUNDS: usize = 32;
 /// A long scan reads this many entries ahead, and extends that after every `SCAN_STEPS`.
 const SCAN_READS: usize = 64;
 const SCAN_STEPS: usize = 16;
@@ -347,12 +348,13 @@ impl Pager {
             return lookups(mode);
         }
         let collecting = ReadMode { on_miss: OnMiss::Collect, ..mode };
-        for _ in 0..MAX_ROUNDS {
+        for _ in 0..MAX_LOOKUP_ROUNDS.get() {
             if misses.check(|| lookups(collecting)).is_ok() {
                 return;
             }
             self.read_together(&misses.take_wanted(), mode);
         }
+        crossed!(MAX_LOOKUP_ROUNDS);
     }
 
     /// Reads the pages with many requests in flight, and waits for them.

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use base::threads::lock;
+use base::thresholds::crossed;
 
 use super::page_cache::MAX_PAGES_IN_FLIGHT;
 use super::warm_up::WarmUp;
@@ -20,9 +21,7 @@ use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::memory::last_process_memory;
 use crate::mmap::{CacheChecks, CacheSettings, PageRange};
-
-/// The most reads that one round of lookups collects.
-const MAX_READS: usize = 128;
+use crate::thresholds::MAX_ROUND_READS;
 
 /// What a lookup does with a page that is not in the page cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -116,9 +115,12 @@ impl Misses {
     pub(super) fn record(&self, range: PageRange, on_miss: OnMiss) -> Error {
         let MissedPages { last, wanted } = &mut *self.pages();
         let wanted_pages: u32 = wanted.iter().map(|range| range.pages).sum();
-        let has_room = wanted.len() < MAX_READS && wanted_pages < MAX_PAGES_IN_FLIGHT;
+        let has_room = wanted.len() < MAX_ROUND_READS.get() && wanted_pages < MAX_PAGES_IN_FLIGHT;
         if on_miss == OnMiss::Collect && has_room && !wanted.contains(&range) {
             wanted.push(range);
+        }
+        if !has_room {
+            crossed!(MAX_ROUND_READS);
         }
         *last = Some(range);
         self.count.fetch_add(1, Relaxed);

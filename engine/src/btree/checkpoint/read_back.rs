@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 
 use base::threads::{self, Stage};
+use base::thresholds::crossed;
 
 use super::chunk_writer::ChunkWriter;
 use super::meta::Meta;
@@ -20,14 +21,13 @@ use crate::btree::pager::{Pager, new_buffer};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageRange;
+use crate::thresholds::READS_PER_THREAD;
 
 /// The most chunks in flight. Together they are no longer than the writer's buffer.
 const MAX_CHUNKS: usize = 16;
 /// Direct reads overlap only within one batch, so more chunks wait for them.
 const MAX_DIRECT_CHUNKS: usize = 256;
 const MAX_READS_IN_FLIGHT: usize = 16;
-/// Starting a thread takes about as long as one read of a fast device.
-const READS_PER_THREAD: usize = 16;
 
 /// How written chunks are read back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,7 +160,10 @@ struct DirectRead<'b> {
 /// Reads and compares chunks, with many reads in flight. Threads do that on every file system, also where io_uring is
 /// denied. If none can start, this thread reads all.
 fn read_together(pager: &Pager, reads: Vec<DirectRead<'_>>) -> Result<(), Error> {
-    let further_threads = (reads.len() / READS_PER_THREAD).clamp(1, MAX_READS_IN_FLIGHT) - 1;
+    let further_threads = (reads.len() / READS_PER_THREAD.get()).clamp(1, MAX_READS_IN_FLIGHT) - 1;
+    if further_threads > 0 {
+        crossed!(READS_PER_THREAD);
+    }
     let waiting = Mutex::new(reads.into_iter());
     let next = || threads::lock(&waiting).next();
     let read = || {

@@ -2,14 +2,14 @@
 //!
 //! They are only counted. An early write finds them in the pages that were copied since the oldest one was put.
 
+use base::thresholds::crossed;
+
 use crate::btree::Tree;
 use crate::btree::page::{ArenaSpan, PageRef, SpanRef};
 use crate::limits::PAGE_BYTES;
 use crate::mmap::ArenaSlot;
 use crate::schema::{BUCKETS, Bucket};
-
-/// The most values in an early write of a limited size. The writer's thread looks each one up afterward.
-const MAX_VALUES: usize = 2048;
+use crate::thresholds::MAX_EARLY_VALUES;
 
 /// A removed value counts until the next search.
 #[derive(Default)]
@@ -73,13 +73,17 @@ impl Tree {
         let mut taken = Vec::new();
         let mut bytes = 0;
         for value in found {
-            let has_room = bytes < max_bytes && (taken.len() < MAX_VALUES || max_bytes == usize::MAX);
+            let has_room =
+                bytes < max_bytes && (taken.len() < MAX_EARLY_VALUES.get() || max_bytes == usize::MAX);
             if has_room && !is_held(value.bucket, &value.key) {
                 bytes += value.span.slots().bytes();
                 taken.push(value);
             } else {
                 self.count_waiting(value.bucket, value.span);
             }
+        }
+        if taken.len() == MAX_EARLY_VALUES.get() && self.waiting.pages > 0 {
+            crossed!(MAX_EARLY_VALUES);
         }
         taken
     }

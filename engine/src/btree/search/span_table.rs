@@ -29,6 +29,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwapOption;
+use base::thresholds::crossed;
 
 use super::cursor::{Cursor, Direction, Skip};
 use super::read::BucketView;
@@ -36,11 +37,7 @@ use crate::btree::Weight;
 use crate::btree::page::{Checksum, FileSpan};
 use crate::error::Error;
 use crate::mmap::{FilePage, prefetch_line};
-
-/// Adding a leaf costs as much as about 30 searches.
-const MISSES_PER_LEAF: usize = 256;
-/// Limits a table to about 32 MiB. That covers at least 16 GiB of history, or 4 GiB in extents of one page.
-const MAX_ENTRIES: usize = 1 << 20;
+use crate::thresholds::{MAX_TABLE_SPANS, MISSES_PER_LEAF};
 
 /// An interval with more entries is divided again.
 const MAX_INTERVAL_ENTRIES: usize = 4;
@@ -383,12 +380,12 @@ impl SpanTables {
     /// Counts searches that found a span in the file, and continues the next table when that is due. `bucket` belongs
     /// to the view of `epoch`.
     pub(in crate::btree) fn count_misses(&self, misses: usize, bucket: BucketView<'_>, epoch: u64) {
-        let is_full = |table: &SpanTable| table.entries.len() >= MAX_ENTRIES;
+        let is_full = |table: &SpanTable| table.entries.len() >= MAX_TABLE_SPANS.get();
         if self.later.get().is_some() || self.table().is_some_and(is_full) {
             return;
         }
         let before = self.cache.misses.fetch_add(misses, Ordering::Relaxed);
-        let is_leaf_due = before % MISSES_PER_LEAF + misses >= MISSES_PER_LEAF;
+        let is_leaf_due = before % MISSES_PER_LEAF.get() + misses >= MISSES_PER_LEAF.get();
         if !is_leaf_due {
             return;
         }
@@ -421,8 +418,12 @@ impl SpanTables {
         let Ok(has_more) = bucket.context.misses.check(|| builder.add_leaf(bucket)) else { return };
         self.cache.known_spans.fetch_max(builder.spans.len(), Ordering::Relaxed);
         match has_more {
-            Ok(true) if builder.spans.len() < MAX_ENTRIES => {}
-            Ok(_) => {
+            Ok(true) if builder.spans.len() < MAX_TABLE_SPANS.get() => {}
+            Ok(is_cut) => {
+                if is_cut {
+                    crossed!(MAX_TABLE_SPANS);
+                }
+                crossed!(MISSES_PER_LEAF, builder.spans.dedup_by_key(|span| span.weight));
                 let table = Arc::new(SpanTable::new(builder.epoch, &std::mem::take(&mut builder.spans)));
                 self.cache.newest.store(Some(Arc::clone(&table)));
                 self.later.get_or_init(|| table);

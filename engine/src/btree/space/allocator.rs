@@ -5,17 +5,18 @@
 //! file is written in long free spans, and may keep a part of its pages free for that. Small holes join while they
 //! wait.
 
+use base::thresholds::crossed;
+
 use super::freelist::Freelist;
 use crate::btree::Tree;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{FilePage, PageRange};
+use crate::thresholds::LARGE_FILE_BYTES;
 
 /// The free span that is worth a longer file.
 pub(in crate::btree) const LONG_SPAN_PAGES: u32 = 16;
 /// The file grows for long spans until this fraction of it is free. Automatic defragmentation starts at a fifth.
 const FREE_DIVISOR: u64 = 10;
-/// The shortest file that is written in long spans, and the space that its disk must have besides a tenth of the file.
-pub(super) const LARGE_FILE_BYTES: u64 = 1 << 30;
 
 /// What the allocation is optimized for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,9 +47,9 @@ impl Allocator {
         available_bytes: Option<u64>,
     ) -> Allocator {
         let file_bytes = freelist.pages() * PAGE_BYTES as u64;
-        let is_large_file = file_bytes >= LARGE_FILE_BYTES;
+        let is_large_file = file_bytes >= LARGE_FILE_BYTES.get();
         // On a nearly full disk, long spans are left to the values that need them.
-        let needed_bytes = LARGE_FILE_BYTES + file_bytes / FREE_DIVISOR;
+        let needed_bytes = LARGE_FILE_BYTES.get() + file_bytes / FREE_DIVISOR;
         let has_disk_space = available_bytes.is_some_and(|bytes| bytes >= needed_bytes);
         let uses_long_spans = preference == Preference::FewWrites && is_large_file && has_disk_space;
         Allocator { span_pages: if uses_long_spans { LONG_SPAN_PAGES } else { 1 }, next: FilePage(0) }
@@ -65,6 +66,7 @@ impl Allocator {
     pub(in crate::btree) fn allocate(&mut self, freelist: &mut Freelist, pages: u32) -> Option<FilePage> {
         while self.span_pages > 1 {
             if let Some(first) = self.find(freelist, pages) {
+                crossed!(LARGE_FILE_BYTES, return Some(first));
                 freelist.take(PageRange::new(first, pages));
                 self.next = first + pages;
                 return Some(first);
@@ -93,7 +95,7 @@ mod tests {
     use super::*;
     use crate::{CheckpointPolicy, Goal, Options, Schedules, Store};
 
-    const FILE_PAGES: u64 = 2 * LARGE_FILE_BYTES / PAGE_BYTES as u64;
+    const FILE_PAGES: u64 = 2 * LARGE_FILE_BYTES.real() / PAGE_BYTES as u64;
     const LEAVES: usize = 20_000;
     const CHANGED: usize = 1000;
 

@@ -19,7 +19,7 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-use super::allocator::{LARGE_FILE_BYTES, Preference};
+use super::allocator::Preference;
 use super::file_space::FileSpace;
 use super::reserve::PATH_PAGES;
 use crate::btree::Tree;
@@ -28,6 +28,7 @@ use crate::btree::checkpoint::state::BorrowedFreelist;
 use crate::btree::locked_file::LockedFile;
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
+use crate::thresholds::LARGE_FILE_BYTES;
 
 /// The pages of the longest extent.
 pub(crate) const EXTENT_PAGES: u32 = (EXTENT_MAX_BYTES / PAGE_BYTES) as u32;
@@ -266,7 +267,7 @@ impl Tree {
             self.allocated_and_dirty_pages() + self.reserve_pages().max(self.future_dirty_pages());
         // With enough free pages at the end, the writer need not count the gaps among the many holes of a large file.
         let for_gaps = match self.pages.file.freelist() {
-            Some(freelist) if self.file_bytes() >= LARGE_FILE_BYTES => {
+            Some(freelist) if self.file_bytes() >= LARGE_FILE_BYTES.get() => {
                 freelist.used_end() + self.consecutive_reserve_pages()
             }
             _ => 0,

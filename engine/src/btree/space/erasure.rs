@@ -20,6 +20,7 @@
 use std::sync::Arc;
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 
 use super::freelist::Freelist;
 use crate::btree::Tree;
@@ -33,9 +34,7 @@ use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{FilePage, PageBytes, PageRange};
 use crate::schema::{self, Bucket};
-
-/// The pages that one background write overwrites: 16 MiB.
-const MAX_ZEROED_PAGES: u32 = 4096;
+use crate::thresholds::MAX_ZEROED_PAGES;
 
 /// The pages of the file that may have bytes of deleted entries. Each set has its pages as the free ones of a
 /// [`Freelist`].
@@ -188,7 +187,7 @@ impl Tree {
         let mut spans: Vec<PageRange> = Vec::new();
         let mut total = 0;
         let mut from = FilePage(0);
-        while total < MAX_ZEROED_PAGES
+        while total < MAX_ZEROED_PAGES.get()
             && let Some(page) = self.pages.file.unerased.free.first_free(from)
         {
             from = page + 1;
@@ -202,6 +201,9 @@ impl Tree {
                 _ => spans.push(PageRange::single(page)),
             }
             total += 1;
+        }
+        if total == MAX_ZEROED_PAGES.get() {
+            crossed!(MAX_ZEROED_PAGES, spans.last_mut().into_iter().for_each(|last| last.pages += 1));
         }
         spans
     }

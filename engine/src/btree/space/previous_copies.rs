@@ -9,14 +9,15 @@
 //! Without partial copies, single puts of new keys through the library take 5 to 11 % more CPU time. Commits of 64 keys
 //! gain nothing that could be measured.
 
+use base::thresholds::crossed;
+
 use crate::btree::page::Lines;
 use crate::mmap::{ArenaSlot, PageNumber, prefetch_line};
+use crate::thresholds::MAX_PREVIOUS_COPIES;
 
-/// The most slots that are kept: 16 MiB.
-const MAX_ENTRIES: usize = 4096;
 /// It is no valid index in the entries, so a lookup needs no separate test for it.
 const NO_ENTRY: u16 = u16::MAX;
-const _: () = assert!(MAX_ENTRIES <= NO_ENTRY as usize);
+const _: () = assert!(MAX_PREVIOUS_COPIES.real() <= NO_ENTRY as usize);
 
 /// The previous copy of a page, which no view sees any more.
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +89,7 @@ impl PreviousCopies {
     #[inline]
     pub(super) fn insert(&mut self, current: ArenaSlot, previous: ArenaSlot) -> Option<ArenaSlot> {
         assert!(self.entry(current).is_none(), "the entry of slot {current} ended when it was retired");
-        let is_full = self.unused.is_empty() && self.entries.len() == MAX_ENTRIES;
+        let is_full = self.unused.is_empty() && self.entries.len() >= MAX_PREVIOUS_COPIES.get();
         let evicted = if is_full { self.evict() } else { None };
 
         let entry = Entry { current, previous, changed: Lines::NONE, is_kept: false };
@@ -112,7 +113,11 @@ impl PreviousCopies {
     /// Removes an entry of a full table. Returns its slot if that was kept.
     #[inline]
     fn evict(&mut self) -> Option<ArenaSlot> {
-        self.last_evicted = (self.last_evicted + 1) % MAX_ENTRIES;
+        self.last_evicted = (self.last_evicted + 1) % self.entries.len();
+        crossed!(MAX_PREVIOUS_COPIES, {
+            self.unused.push(self.last_evicted as u16);
+            return None;
+        });
         let copy = self.remove(self.entries[self.last_evicted].current)?;
         Some(copy.slot)
     }
@@ -158,11 +163,11 @@ mod tests {
     fn only_a_full_table_evicts() {
         let mut table = PreviousCopies::default();
         let mut evicted = Vec::new();
-        let pages = || (0..3 * MAX_ENTRIES as u32).map(|number| ArenaSlot(64 * number));
+        let pages = || (0..3 * MAX_PREVIOUS_COPIES.real() as u32).map(|number| ArenaSlot(64 * number));
         for (before, current) in pages().enumerate() {
             evicted.extend(table.insert(current, current + 1));
             assert!(table.keep(current, current + 1));
-            assert_eq!(table.kept(), MAX_ENTRIES.min(before + 1));
+            assert_eq!(table.kept(), MAX_PREVIOUS_COPIES.get().min(before + 1));
         }
         let mut returned: Vec<_> = pages().filter_map(|current| Some(table.remove(current)?.slot)).collect();
         returned.append(&mut evicted);
@@ -170,7 +175,7 @@ mod tests {
         assert!(returned.into_iter().eq(pages().map(|current| current + 1)), "each slot is returned once");
         assert_eq!(
             (table.insert(ArenaSlot(0), ArenaSlot(1)), table.kept(), table.entries.len()),
-            (None, 0, MAX_ENTRIES)
+            (None, 0, MAX_PREVIOUS_COPIES.get())
         );
     }
 }

@@ -3,18 +3,18 @@
 
 use std::time::{Duration, Instant};
 
+use base::thresholds::crossed;
+
 use super::{Progress, Schedules};
 use crate::error::Error;
-use crate::maintenance::checkpoint_schedule::{EXTENTS_BYTES, MAX_EXTENTS_BYTES, Moves, Urgency, frees_much};
+use crate::maintenance::checkpoint_schedule::{Moves, Urgency, frees_much, max_early_write_bytes};
 use crate::maintenance::writer::Written;
 use crate::maintenance::{READ_AHEAD_BYTES, disk_space};
 use crate::mvcc::{
     BackgroundWrite, BackgroundWriteDone, CheckpointBacklog, ExtentWrite, ReadAhead, Store, SweepStep, Swept,
     Write,
 };
-
-/// A checkpoint that is due waits for at most this many batches of compression, which shrink what it writes.
-const MAX_POSTPONEMENTS: u32 = 32;
+use crate::thresholds::{EARLY_WRITE_BYTES, MAX_POSTPONEMENTS, MIN_REPLACED_BYTES};
 
 /// The outcome of a background write.
 #[derive(Debug)]
@@ -145,6 +145,9 @@ impl Schedules {
         let has_changes = !store.is_checkpointed();
         let backlog = self.backlog_to_schedule(store, has_changes);
         let makes_room = self.is_full_speed && frees_much(backlog);
+        if makes_room {
+            crossed!(MIN_REPLACED_BYTES);
+        }
         let is_urgent = wants_checkpoint || makes_room || disk_space::needs_checkpoint(store);
         let urgency = if is_urgent { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
         let due_in = self.checkpoints.due_in(now, backlog, urgency);
@@ -193,11 +196,14 @@ impl Schedules {
 
     /// Starts a batch of compression in place of a checkpoint that is due, if that checkpoint may still wait.
     fn compress_before_checkpoint(&self, store: &mut Store) -> Option<ExtentWrite> {
-        let may_wait = self.postponed < MAX_POSTPONEMENTS && self.checkpoints.had_space();
-        if !may_wait || !store.has_values_to_compress() {
+        if !self.checkpoints.had_space() || !store.has_values_to_compress() {
             return None;
         }
-        store.begin_extents(EXTENTS_BYTES)
+        if self.postponed >= MAX_POSTPONEMENTS.get() {
+            crossed!(MAX_POSTPONEMENTS);
+            return None;
+        }
+        store.begin_extents(EARLY_WRITE_BYTES.get())
     }
 
     /// Starts the first of these that is due: an early write of extents, the growth of the file, or the zeroing of free
@@ -213,8 +219,8 @@ impl Schedules {
         let are_extents_due = self.checkpoints.extents_are_due(backlog, moves)
             || (store.is_compression_due() && self.checkpoints.had_space());
         let wanted_bytes =
-            if self.is_full_speed { MAX_EXTENTS_BYTES } else { self.checkpoints.new_extent_bytes };
-        let bytes = wanted_bytes.clamp(EXTENTS_BYTES, MAX_EXTENTS_BYTES);
+            if self.is_full_speed { max_early_write_bytes() } else { self.checkpoints.new_extent_bytes };
+        let bytes = wanted_bytes.clamp(EARLY_WRITE_BYTES.get(), max_early_write_bytes());
         if are_extents_due && let Some(write) = store.begin_extents(bytes) {
             return Some(BackgroundWrite::Extents(write));
         }

@@ -7,14 +7,14 @@ use base::thresholds::crossed;
 
 use super::entry::Older;
 use super::step::{Plan, StepBuffers};
-use super::{KEPT_RECORD_BYTES, Sweep, SweepPurpose};
+use super::{Sweep, SweepPurpose};
 use crate::btree::Cursor;
 use crate::error::Error;
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::write::next_head;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
-use crate::thresholds::MIN_LOAD_DIVISOR;
+use crate::thresholds::{KEPT_RECORD_BYTES, MIN_LOAD_DIVISOR};
 
 /// The pages that are lent for the puts of one partition have this many times its size.
 const LENT_FACTOR: u64 = 4;
@@ -54,6 +54,12 @@ impl WaitingPuts {
     }
 }
 
+impl Sweep {
+    pub(in crate::mvcc) fn count_waiting_puts(&self) -> usize {
+        self.waiting_puts.ends.len()
+    }
+}
+
 impl Store {
     /// Lets an exclusive write load directly once it has this many bytes of records. `None`: never.
     pub fn set_direct_loads(&mut self, after_bytes: Option<u64>) {
@@ -66,7 +72,7 @@ impl Store {
         let written_bytes = self.appended_bytes() - self.durable.appended().bytes;
         let is_loading = self.sweep.loads_after_bytes.is_some_and(|bytes| written_bytes >= bytes);
         let Sweep { waiting_puts: waiting, shape, .. } = &self.sweep;
-        if !is_loading || is_long(key) || key.len() + value.len() >= KEPT_RECORD_BYTES {
+        if !is_loading || is_long(key) || key.len() + value.len() >= KEPT_RECORD_BYTES.real() {
             if waiting.last_key().is_some_and(|last| key <= last) {
                 self.end_load()?;
             }

@@ -85,9 +85,6 @@ pub(crate) use sweep::{Sweep, SweepPace, SweepPurpose};
 use crate::mvcc::Revision;
 use crate::mvcc::reserve::LongestKeys;
 
-/// A record of this length stays in its extent, and its entry only refers to it. So it is never copied.
-pub(super) const KEPT_RECORD_BYTES: usize = 32 << 10;
-
 /// The counters of the base, which are part of the store's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BaseState {

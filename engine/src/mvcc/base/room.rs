@@ -11,9 +11,11 @@
 //!   in smaller forms. If the smallest is refused too, that kind of step is *stuck* until there is more room.
 //! - If the checkpoint does not fit anyway, only the sweep can make it smaller, so no step is refused.
 
+use base::thresholds::crossed;
+
 use super::partition::Partition;
 use super::step::{Output, Plan};
-use super::{BaseShape, KEPT_RECORD_BYTES, Numbers, SweepPurpose};
+use super::{BaseShape, Numbers, SweepPurpose};
 use crate::btree::{Cursor, Direction, DiskState, EXTENT_PAGES, NewValue, Room, Skip, pages_of};
 use crate::error::Error;
 use crate::limits::{MAX_INLINE_BYTES, PAGE_BYTES};
@@ -22,12 +24,12 @@ use crate::mvcc::layout::head::Newest;
 use crate::mvcc::layout::long_keys::MAX_SHORT_KEY_BYTES;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
+use crate::thresholds::{KEPT_RECORD_BYTES, MIN_PARTITION_BYTES};
 
 /// The usual partition has at most this fraction of the data. With its deltas it can become three times as large.
 const PARTITION_DIVISOR: u64 = 64;
 /// On a full disk it also has at most this fraction of the free pages.
 const FREE_PARTITION_DIVISOR: u64 = 16;
-const MIN_PARTITION_BYTES: u64 = 64 << 10;
 /// What an entry counts at least toward the size of a smaller partition.
 const ENTRY_BYTES: usize = 128;
 /// A window takes this fraction of the free pages.
@@ -70,7 +72,7 @@ struct Refusal {
 /// What the store grows by when the sweep moves a head with this `lease` and record. A long key whose record stays in its
 /// extent is then stored twice.
 pub(in crate::mvcc) fn copied_key_bytes(key: &[u8], is_deleted: bool, lease: i64, record_bytes: u32) -> u64 {
-    let is_kept = !is_deleted && (lease != 0 || record_bytes as usize >= KEPT_RECORD_BYTES);
+    let is_kept = !is_deleted && (lease != 0 || record_bytes as usize >= KEPT_RECORD_BYTES.real());
     if is_kept { key.len().saturating_sub(MAX_SHORT_KEY_BYTES) as u64 } else { 0 }
 }
 
@@ -90,8 +92,9 @@ impl Store {
         let shape = self.sweep.shape;
         let data_bytes = self.tree.in_use_bytes() + self.tree.dirty_bytes() as u64;
         let by_room = self.later_free_bytes() / FREE_PARTITION_DIVISOR;
-        match usize::try_from((data_bytes / PARTITION_DIVISOR).min(by_room).max(MIN_PARTITION_BYTES)) {
+        match usize::try_from((data_bytes / PARTITION_DIVISOR).min(by_room).max(MIN_PARTITION_BYTES.get())) {
             Ok(partition_bytes) if partition_bytes < shape.partition_bytes => {
+                crossed!(MIN_PARTITION_BYTES);
                 let partition_entries = shape.partition_entries.min(partition_bytes / ENTRY_BYTES);
                 BaseShape { partition_bytes, partition_entries, ..shape }
             }

@@ -10,7 +10,6 @@ use std::ops::Range;
 use base::threads;
 use base::thresholds::crossed;
 
-use super::KEPT_RECORD_BYTES;
 use super::entry::{Entry, Older};
 use super::step::separator;
 use super::sweep::BaseShape;
@@ -27,7 +26,7 @@ use crate::mvcc::read::prefetch::prefetch_record;
 use crate::mvcc::read::records::{Located, RecordFinder};
 use crate::mvcc::{Contents, Head, Revision};
 use crate::schema;
-use crate::thresholds::{PARTITION_BYTES, PARTITION_ENTRIES};
+use crate::thresholds::{KEPT_RECORD_BYTES, PARTITION_BYTES, PARTITION_ENTRIES};
 
 /// The entries for one step.
 #[derive(Default)]
@@ -166,7 +165,10 @@ impl Young {
             if let Some(record) = candidate.older_record(contents, key, revisions)? {
                 self.add_record(key, &record, older)?;
             }
-        } else if deleted || location.len as usize >= KEPT_RECORD_BYTES {
+        } else if deleted || location.len as usize >= KEPT_RECORD_BYTES.real() {
+            if !deleted {
+                crossed!(KEPT_RECORD_BYTES, return Ok(()));
+            }
             self.record_bytes += u64::from(location.len);
             self.add_head(key, &head, estimated_live_bytes(key, candidate.encoded)?, older, link.is_blind)?;
         } else {
@@ -190,7 +192,7 @@ impl Young {
         let len = record.links_len() + record.event().len();
         self.record_bytes += len as u64;
         // The index of the leases names a long key by its record.
-        if record.is_tombstone() || len >= KEPT_RECORD_BYTES || (lease != 0 && is_long(key)) {
+        if record.is_tombstone() || len >= KEPT_RECORD_BYTES.real() || (lease != 0 && is_long(key)) {
             let live_bytes = measure(record.event(), record.revision)?.bytes;
             return self.add_head(key, &head, live_bytes, older, record.is_blind());
         }
@@ -270,7 +272,7 @@ fn find_candidates<'v>(
     contents.trusting().in_parallel(|contents| {
         let finder = RecordFinder::new(&contents);
         for Candidate { newest, record, .. } in candidates.iter_mut() {
-            let is_copied = !newest.deleted && (newest.location.len as usize) < KEPT_RECORD_BYTES;
+            let is_copied = !newest.deleted && (newest.location.len as usize) < KEPT_RECORD_BYTES.real();
             if record.is_some() || !is_copied {
                 continue;
             }

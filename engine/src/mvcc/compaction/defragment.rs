@@ -16,10 +16,13 @@
 //!
 //! `btree::cache::read_ahead` chooses the pages.
 
+use base::thresholds::crossed;
+
 use crate::btree::{Defragment, DefragmentReadAhead};
 use crate::error::Error;
 use crate::mmap::SlotRange;
 use crate::mvcc::{Erased, Store, SystemBucket, View};
+use crate::thresholds::MAX_CLOSING_SWEEP_BYTES;
 
 /// Changes whenever a requested defragmentation would have more to erase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,8 +37,6 @@ const MAX_SHRINK_CHECKPOINTS: u32 = 16;
 const SHRINK_SLICE: usize = 1024;
 /// The rest of a longer compaction is left to the next opening.
 const MAX_SHRINK_SLICES: u32 = 256;
-/// A step of the sweep may rewrite a whole partition, so a larger store runs none.
-const MAX_SHRINK_SWEEP_BYTES: u64 = 16 << 20;
 
 impl Store {
     /// Before closing: continues a compaction and gives free pages back to the file system, as far as that is quick. A small
@@ -54,14 +55,17 @@ impl Store {
     }
 
     fn compact_quickly(&mut self) -> Result<(), Error> {
-        let may_sweep = self.tree.in_use_bytes() <= MAX_SHRINK_SWEEP_BYTES;
+        let may_sweep = self.tree.in_use_bytes() <= MAX_CLOSING_SWEEP_BYTES.get();
         for _ in 0..MAX_SHRINK_SLICES {
             if !self.compaction_pending() {
                 break;
             }
             if may_sweep {
                 self.compact_slice(SHRINK_SLICE)?;
-            } else if !self.remove_swept_extents(SHRINK_SLICE / 16)? {
+                continue;
+            }
+            crossed!(MAX_CLOSING_SWEEP_BYTES, self.state.base.floor = self.state.base.limit());
+            if !self.remove_swept_extents(SHRINK_SLICE / 16)? {
                 break;
             }
         }

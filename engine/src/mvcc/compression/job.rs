@@ -25,15 +25,12 @@ use crate::mvcc::read::contents::Contents;
 use crate::mvcc::read::records::{parse_extent, record_in, revision_of};
 use crate::mvcc::{Head, Revision, StoredRecord, SweepStep, Swept, View};
 use crate::schema;
-use crate::thresholds::FULL_DICTIONARY_BYTES;
+use crate::thresholds::{FULL_DICTIONARY_BYTES, MAX_UNCOMPRESSED_VALUES, MIN_PART_EXTENTS};
 
 /// The probe compresses this many bytes of values from each of this many extents.
 const PROBE_BYTES: usize = 4 << 10;
 const PROBE_EXTENTS: usize = 16;
 const PROBE_ZSTD_LEVEL: i32 = 1;
-
-/// A thread gets at least this many extents, which take much longer than its start.
-const MIN_PART_EXTENTS: usize = 16;
 
 /// A batch of extents to compress, or to decompress if there are no settings.
 pub(crate) struct Job {
@@ -130,12 +127,13 @@ impl Job {
         if !self.may_spawn || self.is_rewrite {
             return 1;
         }
-        self.max_threads.min(self.extents.len() / MIN_PART_EXTENTS)
+        self.max_threads.min(self.extents.len() / MIN_PART_EXTENTS.get())
     }
 
     /// Like [`Job::encode`], for all extents. The results after a part that has stopped early are discarded.
     fn encode_in_parallel(&self, parts: usize, encoder: &mut Encoder, id: u64) -> Result<Encoded, Error> {
         let parts: Vec<_> = self.extents.chunks(self.extents.len().div_ceil(parts)).collect();
+        crossed!(MIN_PART_EXTENTS, let parts = Vec::from_iter(parts.into_iter().rev()));
         thread::scope(|scope| {
             let spawn = |part| {
                 let mut encoder = encoder.fixed_copy();
@@ -421,8 +419,7 @@ impl Output<'_> {
     }
 }
 
-/// After this many plain values in a row that do not compress, only one in [`PROBE_EVERY`] is tried.
-const MAX_FAILURES: u32 = 64;
+/// Beyond [`MAX_UNCOMPRESSED_VALUES`], one value in this many is tried.
 const PROBE_EVERY: u32 = 16;
 
 pub(super) struct PartitionJob {
@@ -475,7 +472,10 @@ impl Job {
             let mut writer = compression.as_mut().filter(|(settings, _)| settings.accepts(key, value.len()));
             if writer.is_some() && old.is_none() {
                 failures += 1;
-                writer = writer.filter(|_| failures <= MAX_FAILURES || failures.is_multiple_of(PROBE_EVERY));
+                if failures > MAX_UNCOMPRESSED_VALUES.get() && !failures.is_multiple_of(PROBE_EVERY) {
+                    crossed!(MAX_UNCOMPRESSED_VALUES);
+                    writer = None;
+                }
             }
             let writer = writer.map(|(_, writer)| writer);
             let is_compressed = append_event(event, value.len(), EventNumbers::Final, writer, out);

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::mutants::fault;
 use base::threads::CoreCount;
+use base::thresholds::crossed;
 
 use super::encoder::Encoder;
 use super::group::Group;
@@ -21,9 +22,8 @@ use crate::mvcc::base::Recoded;
 use crate::mvcc::read::records::revision_of;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
+use crate::thresholds::MAX_JOB_BYTES;
 
-/// The maximum of plain bytes in a job, plus one extent.
-const MAX_BATCH_BYTES: usize = 4 << 20;
 /// After this many jobs in a row whose extents were changed meanwhile, the next job leaves these extents as they are.
 const MAX_RETRIES: u32 = 3;
 
@@ -342,6 +342,7 @@ impl Store {
         // A long backlog must not delay the next history, which will be in memory. So a rewrite takes it.
         let next = self.compressor.next;
         if self.compressor.suspended.is_none() && self.has_whole_batch(next) {
+            crossed!(MAX_JOB_BYTES);
             let start = self.compressor.rewrite.as_ref().map_or(next, |range| range.start);
             let end = self.end_of_closed_extents();
             self.compressor.rewrite = Some(start..end);
@@ -394,7 +395,8 @@ impl Store {
     /// Whether the closed extents from `from` on fill a job of the largest size. An error means a bad page, and is left
     /// to the next read that needs the page.
     fn has_whole_batch(&self, from: Revision) -> bool {
-        self.extents_in(from..Revision::END, MAX_BATCH_BYTES).is_ok_and(|(_, bytes)| bytes >= MAX_BATCH_BYTES)
+        self.extents_in(from..Revision::END, MAX_JOB_BYTES.get())
+            .is_ok_and(|(_, bytes)| bytes >= MAX_JOB_BYTES.get())
     }
 
     /// The keys of the closed extents in a range, up to about `max_bytes`, and their bytes.
@@ -442,7 +444,7 @@ impl Store {
 
     /// Starts a job of about `bytes` bytes on the published state, if one is due. It replaces any job in progress.
     pub(crate) fn begin_compression(&mut self, bytes: usize) -> Option<Job> {
-        let max_bytes = bytes.clamp(1, MAX_BATCH_BYTES);
+        let max_bytes = bytes.clamp(1, MAX_JOB_BYTES.get());
         if !self.is_published() || self.tree.check_usable().is_err() {
             return None;
         }

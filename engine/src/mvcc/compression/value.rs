@@ -29,15 +29,13 @@ use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::record::{COMPRESSED_VALUE, TAG_BYTES, VALUE, split_at_value};
 use crate::mvcc::layout::varint;
 use crate::mvcc::read::contents::Contents;
-use crate::thresholds::MIN_ZSTD_BYTES;
+use crate::thresholds::{LARGE_DICTIONARY_BYTES, MIN_ZSTD_BYTES};
 
 /// The maximum length of a value for each byte of its payload.
 pub(super) const MAX_RATIO: usize = 32 << 10;
 /// Sequences are at most this much longer than their value.
 const MAX_EXCESS_BYTES: usize = 16;
 const ZSTD_LEVEL: i32 = 1;
-/// A dictionary of this length seldom stays in the cache of a core.
-const LARGE_DICTIONARY_BYTES: usize = 256 << 10;
 
 thread_local! {
     static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
@@ -96,7 +94,8 @@ impl<'v> CompressedEvent<'v> {
 
     /// Lets the cache misses in a large dictionary overlap.
     fn prefetch_sources(&self, dictionary: &[u8]) {
-        if self.sequences_len == 0 && dictionary.len() >= LARGE_DICTIONARY_BYTES {
+        if self.sequences_len == 0 && dictionary.len() >= LARGE_DICTIONARY_BYTES.get() {
+            crossed!(LARGE_DICTIONARY_BYTES);
             sequences::prefetch_sources(self.payload, dictionary);
         }
     }

@@ -5,12 +5,11 @@ mod scheduled;
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 
-use base::thresholds::inherited;
+use base::threads::CoreCount;
 use engine::{
-    Applied, BackgroundWrite, BackgroundWriteDone, BaseShape, Change, Error, KeyRange, Options, OsFile,
-    Store, StoredForm, StoredImport, SweepStep, Swept, View, Write, WriteHints,
+    Applied, BackgroundWrite, BackgroundWriteDone, BackgroundWriter, BaseShape, Change, Error, KeyRange,
+    Options, OsFile, Store, StoredForm, StoredImport, SweepStep, Swept, View, Write, WriteHints,
 };
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -82,7 +81,8 @@ pub(crate) struct Run {
     /// The revision and the compact revision, by the number of entries applied.
     states: Vec<(i64, i64)>,
     pinned: Vec<View>,
-    writing: Option<JoinHandle<Result<BackgroundWriteDone, Error>>>,
+    writer: BackgroundWriter,
+    is_writing: bool,
     maintenance: Option<Maintenance>,
     /// The steps of the sweep that have begun, and those that have run.
     steps: Vec<SweepStep>,
@@ -120,7 +120,8 @@ impl Run {
             log: Vec::new(),
             states: vec![(1, -1)],
             pinned: Vec::new(),
-            writing: None,
+            writer: BackgroundWriter::new(|_| ()),
+            is_writing: false,
             maintenance: (shape.is_scheduled && shape.earlier_entries == 0).then(Maintenance::new),
             steps: Vec::new(),
             swept: Vec::new(),
@@ -198,7 +199,7 @@ impl Run {
         self.swept.extend(self.steps.drain(..).map(SweepStep::run));
         match &mut self.maintenance {
             Some(maintenance) => maintenance.finish(&mut self.store),
-            None if self.writing.is_some() => self.advance_checkpoint(),
+            None if self.is_writing => self.advance_checkpoint(),
             None => Ok(()),
         }
     }
@@ -411,7 +412,7 @@ impl Run {
 
     fn apply_write(&mut self, ops: &[Op]) -> Check {
         let may_spill = Run::happens(&mut self.rng, self.shape.spill);
-        if may_spill && self.writing.is_some() {
+        if may_spill && self.is_writing {
             self.advance_checkpoint()?;
         }
         self.offer_hints(ops);
@@ -516,8 +517,9 @@ impl Run {
     /// Completes the background write in progress, or starts a checkpoint or an early write on another thread.
     fn advance_checkpoint(&mut self) -> Check {
         self.operations += 1;
-        if let Some(running) = self.writing.take() {
-            return match running.join().expect("writing does not panic").map_err(text)? {
+        self.is_writing = false;
+        if let Some(written) = self.writer.wait() {
+            return match written.map_err(text)? {
                 BackgroundWriteDone::Checkpoint(done) => self.store.end_checkpoint(*done).map_err(text),
                 BackgroundWriteDone::Extents(done) => self.store.end_extents(done).map_err(text),
                 BackgroundWriteDone::NoRoom => Err("unexpected lack of space".to_owned()),
@@ -532,14 +534,17 @@ impl Run {
         let extents = self.store.begin_extents(bytes).map(BackgroundWrite::Extents);
         let writing =
             extents.or_else(|| self.store.begin_checkpoint().map(Box::new).map(BackgroundWrite::Checkpoint));
-        self.writing = writing.map(|writing| std::thread::spawn(inherited(|| writing.run(&mut |_| ()))));
+        if let Some(writing) = writing {
+            self.writer.begin(writing);
+            self.is_writing = true;
+        }
         Ok(())
     }
 
     /// Ends the earlier release, and restarts on its file.
     fn upgrade(&mut self) -> Check {
         self.is_earlier_release = false;
-        if self.writing.is_some() {
+        if self.is_writing {
             self.advance_checkpoint()?;
         }
         let unused = open(&harness::fake_disk::memory_file(), self.shape).map_err(text)?;
@@ -548,11 +553,22 @@ impl Run {
         self.restart()
     }
 
+    /// Stores everything and shrinks the file, as the library does when it closes.
+    fn close(&mut self) -> Check {
+        self.finish_background_work()?;
+        self.swept.clear();
+        self.pinned.clear();
+        self.store.checkpoint_now().map_err(text)?;
+        self.store.shrink_file().map_err(text)
+    }
+
     /// Restarts the store, with or without the running checkpoint, and replays the log.
     fn restart(&mut self) -> Check {
-        if let Some(running) = self.writing.take() {
-            running.join().expect("writing does not panic").map_err(text)?;
+        if !self.is_earlier_release && self.rng.random_bool(0.3) {
+            self.close()?;
         }
+        self.is_writing = false;
+        self.writer.wait().transpose().map_err(text)?;
         self.maintenance = (self.shape.is_scheduled && !self.is_earlier_release).then(Maintenance::new);
         self.pinned.clear();
         self.steps.clear();
@@ -593,6 +609,7 @@ fn open(file: &std::fs::File, shape: Shape) -> Result<Store, Error> {
         if shape.has_directory { shared(file).named(&std::env::temp_dir().join("db")) } else { shared(file) };
     let mut store = Store::open(Arc::new(file), Options::default())?;
     store.set_compression(Some(crate::fault_tests::compression()));
+    store.set_cores(CoreCount::new(4).unwrap());
     if let Some(base) = shape.base {
         store.set_base_shape(base);
     }

@@ -234,7 +234,7 @@ pub(crate) fn reconstruct(buffer: &ChangeBuffer, from: Point, recent: &Entries) 
         .filter(|effect| matches!(effect, Effect::System(SystemBucket::Lease, ..)))
         .for_each(|lease| lease.encode(&mut effects));
     let (contents, mut plain) = (view.contents().verifying(), Vec::new());
-    let mut changes = contents.changes(view.compact_revision().max(from.revision + 1));
+    let mut changes = contents.changes(contents.oldest_change().max(from.revision + 1));
     while let Some(change) = changes.try_next()? {
         if change.revision.main > recent.base.revision {
             break;

@@ -209,7 +209,7 @@ fn with_field_manager(mut loads: Vec<LoadFacts>, view: &View) -> Vec<LoadFacts> 
 /// Of the largest object below `prefix` that has just been written, in quotes.
 fn last_manager(view: &View, prefix: &[u8]) -> Option<String> {
     let mut changes =
-        view.changes((view.revision() + 1 - RECENT_CHANGES as i64).max(view.compact_revision()));
+        view.changes((view.revision() + 1 - RECENT_CHANGES as i64).max(view.contents().oldest_change()));
     let changes = std::iter::from_fn(|| changes.try_next().ok()?).take(RECENT_CHANGES);
     let puts = changes.filter(|change| change.kind == ChangeKind::Put && change.key.starts_with(prefix));
     let largest =

@@ -186,7 +186,7 @@ impl AscendingPuts {
     }
 
     /// Calls `copy` with each key and value that the tree has of these puts. The keys ascend, except at the start of a
-    /// direct load: the record of a large put precedes those of the small puts that were still waiting for a segment.
+    /// direct load: the record of a large put precedes those of the small puts that were still waiting for a partition.
     fn for_each_applied(
         &self,
         view: &engine::View,

@@ -24,6 +24,8 @@
 
 mod moves;
 
+use base::thresholds::crossed;
+
 use crate::error::Error;
 use crate::mmap::FilePage;
 
@@ -31,6 +33,7 @@ use super::freelist::Freelist;
 use crate::btree::Tree;
 use crate::btree::cache::read_ahead::{DefragmentReadAhead, ReadAheadWindow};
 use crate::btree::search::cursor::WalkPosition;
+use crate::thresholds::MAX_CLOSING_PAGES;
 use moves::HoleFinder;
 
 /// The result of one slice of defragmentation.
@@ -55,8 +58,6 @@ const MIN_GAIN_DIVISOR: u64 = 32;
 const MIN_GAIN_PAGES: u64 = 16;
 /// The target leaves at least this fraction of the pages in use free for the next changes.
 const HEADROOM_DIVISOR: u64 = 16;
-/// Before closing, pages are moved only in a tree with at most this many in use (32 MiB).
-const MAX_QUICK_PAGES: u64 = 8192;
 /// A gain of this much, and of an eighth, is worth such moves.
 const QUICK_GAIN_PAGES: u64 = 1024;
 
@@ -207,9 +208,12 @@ impl Tree {
 
         let fills_less_than_half = gains_enough(2 * kept.min_len + MIN_GAIN_PAGES, file_pages);
         let gains_much = file_pages >= kept.min_len + (kept.min_len / 8).max(QUICK_GAIN_PAGES);
-        let job = if in_use <= MAX_QUICK_PAGES && (fills_less_than_half || gains_much) {
+        let job = if in_use <= MAX_CLOSING_PAGES.get() && (fills_less_than_half || gains_much) {
             Job::new(Phase::Plan)
         } else {
+            if in_use > MAX_CLOSING_PAGES.get() {
+                crossed!(MAX_CLOSING_PAGES);
+            }
             let end = kept.min_len.max(freelist.used_end() + kept.free_at_end);
             if !gains_enough(end.min(freelist.pages()), file_pages) {
                 return false;

@@ -9,6 +9,8 @@
 
 use std::collections::BTreeMap;
 
+use base::thresholds::crossed;
+
 use super::{Defragment, Job, Phase};
 use crate::btree::Tree;
 use crate::btree::page::{Page, PageRef, SpanRef, edit};
@@ -16,10 +18,8 @@ use crate::btree::search::read::BucketView;
 use crate::btree::space::freelist::{Freelist, Search};
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, FilePage, PageRange};
+use crate::thresholds::MAX_MOVED_PAGES;
 
-/// Pages moved between two checkpoints (256 MiB). The checkpoint frees their old locations. They do not all stay in
-/// memory, because spans are written early.
-const MAX_MOVED_PAGES: usize = 65536;
 /// Checkpoints to wait for views that pin pages which would become holes.
 const MAX_PINNED_WAITS: u32 = 16;
 
@@ -47,7 +47,11 @@ impl Tree {
             if awaits_retired_pages {
                 job.pinned_waits += 1;
             }
-            if awaits_retired_pages || job.moved_pages >= MAX_MOVED_PAGES {
+            let has_moved_enough = job.moved_pages >= MAX_MOVED_PAGES.get();
+            if has_moved_enough {
+                crossed!(MAX_MOVED_PAGES);
+            }
+            if awaits_retired_pages || has_moved_enough {
                 job.refresh_holes_at = Some(self.generation() + 1);
                 continue;
             }
@@ -157,7 +161,7 @@ impl Tree {
             let Hole::At(hole) = hole else { return Ok(Some(key)) };
             // The first span is copied whatever its length, so that the walk advances.
             let has_copied_enough =
-                copied > 0 && (copied >= budget || job.moved_pages + copied >= MAX_MOVED_PAGES);
+                copied > 0 && (copied >= budget || job.moved_pages + copied >= MAX_MOVED_PAGES.get());
             if has_copied_enough || job.awaits_read_ahead(&key) {
                 return Ok(Some(key));
             }

@@ -67,6 +67,7 @@ mod views;
 use std::sync::Arc;
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 use copies::CopyHistory;
 use file_pages::FilePages;
 use pinned_spans::PinnedSpans;
@@ -79,9 +80,7 @@ use super::freelist::Freelist;
 use crate::btree::search::read::View;
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, ArenaWriter, FilePage, PageRange, SlotRange};
-
-/// A sweep checks this many retired pages, and twice as many as were retired since the last one. So the queue shrinks.
-const RECLAIM_PAGES: usize = 1024;
+use crate::thresholds::RECLAIM_PAGES;
 
 /// A retired page or span.
 #[derive(Clone, Copy, Debug)]
@@ -286,7 +285,7 @@ impl Epochs {
     pub(crate) fn publish(&mut self, view: Arc<View>) {
         assert_eq!(view.epoch, self.epoch(), "views are published in order");
         // The next epoch probably retires as many pages as this one, and parks them with this view.
-        self.views.push(view, self.newly_retired.min(RECLAIM_PAGES));
+        self.views.push(view, self.newly_retired.min(RECLAIM_PAGES.get()));
         self.slots.arena.publish();
         self.file.on_publish();
         self.sweep_views();
@@ -304,7 +303,7 @@ impl Epochs {
     pub(crate) fn sweep_views(&mut self) {
         self.views.drop_unheld(&mut self.to_reclaim);
         let newly_retired = std::mem::take(&mut self.newly_retired);
-        self.reclaim(RECLAIM_PAGES + 2 * newly_retired);
+        self.reclaim(RECLAIM_PAGES.get() + 2 * newly_retired);
         self.file.forget_generations_up_to(self.views.oldest_epoch());
     }
 
@@ -329,6 +328,9 @@ impl Epochs {
             };
             budget = budget.saturating_sub(garbage.pages as usize);
             self.park(garbage);
+        }
+        if budget == 0 && self.is_reclaiming() {
+            crossed!(RECLAIM_PAGES, self.to_reclaim.clear());
         }
     }
 }

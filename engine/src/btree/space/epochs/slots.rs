@@ -3,11 +3,14 @@
 //! A free slot is *resident* while physical memory backs it. Writing any other slot causes a page fault. So some free
 //! slots stay resident for later changes, and only the memory of the others is returned to the OS.
 
+use base::thresholds::crossed;
+
 use crate::btree::address_space::NO_ADDRESS_SPACE;
 use crate::btree::page::HeaderOffset;
 use crate::btree::space::freelist::Freelist;
 use crate::error::Error;
 use crate::mmap::{ArenaSlot, ArenaWriter, PageNumber, SlotRange, prefetch_line};
+use crate::thresholds::MAX_RECENT_SLOTS;
 
 /// The slots by which the arena grows.
 const GROWTH_SLOTS: u32 = 1024;
@@ -22,8 +25,6 @@ const IDLE_RESIDENT_SLOTS: u32 = 64;
 /// The most slots whose memory is released in one slice of maintenance (25 us), and in one publish (6 us).
 const RELEASE_SLOTS: u32 = 256;
 const RELEASE_SLOTS_AT_PUBLISH: u32 = 64;
-/// The most slots that count as recently freed.
-const MAX_RECENT_SLOTS: usize = 1024;
 /// The previous copies may take this fraction of the arena.
 const SPARE_DIVISOR: usize = 16;
 
@@ -145,9 +146,12 @@ impl Slots {
     pub(super) unsafe fn free(&mut self, slots: SlotRange) {
         // SAFETY: the caller guarantees it.
         unsafe { self.arena.free(slots) };
-        if slots.pages == 1 && self.recent.len() < MAX_RECENT_SLOTS {
+        if slots.pages == 1 && self.recent.len() < MAX_RECENT_SLOTS.get() {
             self.recent.push(slots.first);
         } else {
+            if slots.pages == 1 {
+                crossed!(MAX_RECENT_SLOTS);
+            }
             self.free.free(slots);
             self.resident.free(slots);
         }

@@ -9,13 +9,12 @@
 //! because a write may touch every page of the file. The spills of a logged write use the same bitmaps.
 
 use base::mutants::fault;
+use base::thresholds::crossed;
 
-use super::{Epochs, Garbage, Location, RECLAIM_PAGES};
+use super::{Epochs, Garbage, Location};
 use crate::btree::space::freelist::Freelist;
 use crate::mmap::{FilePage, PageRange};
-
-/// The most bitmaps in [`PagesByBirth`]. Only views that are held at the same time need more than one.
-const MAX_BIRTHS: usize = 8;
+use crate::thresholds::{MAX_BIRTHS, RECLAIM_PAGES};
 
 #[derive(Default)]
 pub(super) struct ExclusivePages {
@@ -48,8 +47,10 @@ impl PagesByBirth {
             return &mut self.0[index];
         }
         self.0.retain(|same| same.pages.free_pages() > 0);
-        if self.0.len() < MAX_BIRTHS {
+        if self.0.len() < MAX_BIRTHS.get() {
             self.0.push(SameBirth { birth, pages: Freelist::new(0) });
+        } else {
+            crossed!(MAX_BIRTHS);
         }
         // An earlier birth only lets more views pin the pages.
         let last = self.0.last_mut().expect("a bitmap was added, or there are many");
@@ -69,7 +70,7 @@ impl PagesByBirth {
         self.0.iter().flat_map(|same| {
             let mut from = FilePage(0);
             std::iter::from_fn(move || {
-                let span = same.pages.first_span(from, RECLAIM_PAGES as u32)?;
+                let span = same.pages.first_span(from, RECLAIM_PAGES.get() as u32)?;
                 from = span.first + span.pages;
                 Some((span, same.birth))
             })

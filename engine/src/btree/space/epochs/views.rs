@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use base::thresholds::crossed;
+
 use super::{Garbage, Location};
 use crate::btree::ExpiryCause;
 use crate::btree::search::read::View;
-
-/// One sweep checks at most this many views.
-const SWEEP_VIEWS: usize = 256;
+use crate::thresholds::CHECKED_VIEWS;
 
 /// A view with the pages that it *pins*: they are retired, and no newer view contains them.
 struct Pin {
@@ -126,7 +126,10 @@ impl Views {
     pub(super) fn drop_unheld(&mut self, to_reclaim: &mut Vec<Vec<Garbage>>) {
         let newest = self.pins.len() - 1;
         let from = self.sweep_at.min(newest);
-        let to = (from + SWEEP_VIEWS).min(newest);
+        let to = (from + CHECKED_VIEWS.get()).min(newest);
+        if to < newest {
+            crossed!(CHECKED_VIEWS);
+        }
 
         // The held views move to the start of the range, in their order.
         let mut held_end = from;

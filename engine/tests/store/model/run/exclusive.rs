@@ -30,6 +30,11 @@ impl Run {
                 7 => self.store.spill().map_err(text)?,
                 _ => self.check_exclusive_view(main)?,
             }
+            agree!(
+                self.store.exclusive_changes(),
+                Some(self.model.records_of(main).len() as i64),
+                "changes so far"
+            );
         }
         agree!(self.store.reader().view().revision(), revision, "revision of the readers");
 

@@ -8,6 +8,8 @@ use rand::RngExt;
 use super::{Run, text};
 use crate::model::check::Check;
 
+const MAX_WAITING_STEPS: usize = 10_000;
+
 pub(super) struct Maintenance {
     schedules: Schedules,
     now: Instant,
@@ -45,11 +47,17 @@ impl Run {
             1 => schedules.defragmenter.request(Goal::Erase),
             2 => store.reclaim_base(),
             3 => store.rewrite_values()?,
+            4..8 => schedules.is_full_speed = !schedules.is_full_speed,
             _ => {}
         }
 
-        // The further steps see a store without writes.
-        for _ in 0..if rng.random_bool(0.05) { 8 } else { 1 } {
+        // The further steps see a store without writes. As in a member, writes also wait while the sweep is behind.
+        let min_steps = if rng.random_bool(0.05) { 8 } else { 1 };
+        for step in 0.. {
+            if step >= min_steps && !schedules.is_sweep_behind(store) {
+                break;
+            }
+            assert!(step < MAX_WAITING_STEPS, "writes wait for the sweep forever");
             *now += Duration::from_millis([1, 1, 5, 5, 50, 1500, 11_000][rng.random_range(0..7)]);
             let now = *now;
             if let Some(write) = write.take_if(|_| rng.random()) {
