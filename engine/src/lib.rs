@@ -119,16 +119,17 @@ mod schema;
 mod short_bytes;
 #[cfg(test)]
 mod tests;
-mod thresholds;
+pub mod thresholds;
 
 #[cfg(test)]
 extern crate self as engine;
 
 #[cfg(feature = "testing")]
 pub use btree::add_repeated_bytes;
-pub use btree::{FileGrowth, Zeroing, ZeroingDone, 
-    BucketReport, Defragment, ExpiryCause, Finding, Holes, NotCached, Options, PinnedFile, Report, Room,
-    ScrubCursor, ScrubProgress, ViewPriority, WarmUp, WriteSettings, take_repeated_bytes,
+pub use btree::{
+    BucketReport, Defragment, ExpiryCause, FileGrowth, Finding, Holes, NotCached, Options, PinnedFile,
+    Report, Room, ScrubCursor, ScrubProgress, ViewPriority, WarmUp, WriteSettings, Zeroing, ZeroingDone,
+    take_repeated_bytes,
 };
 pub use error::Error;
 pub use file::{File, OsFile};
@@ -155,7 +156,6 @@ pub use mvcc::{
 #[cfg(any(test, feature = "testing"))]
 pub use page_counts::{PageCounts, count_pages};
 pub use reader_locks::ReaderLocks;
-pub use thresholds::TABLE as THRESHOLDS;
 
 #[doc = include_str!("../DESIGN.md")]
 pub mod design {}

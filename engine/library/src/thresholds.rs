@@ -10,6 +10,13 @@ base::thresholds! {
     MAX_BUFFER_BYTES: usize = 256 << 20, shrunk = 64..=2048;
     /// The tree gets ascending puts in parts of this size. Another thread writes the history of one part during the next.
     ASCENDING_PART_BYTES: usize = 8 << 20, shrunk = 32..=1024;
+    /// The memory of an exclusive write is checked after writes that may have taken this much.
+    CHECKED_WRITE_BYTES: usize = 64 << 10, shrunk = 4 << 10..=16 << 10;
+    /// Its closed extents are written at this size at the latest. A large part keeps the device busy, but the end of the
+    /// call waits for the last part.
+    MAX_UNWRITTEN_EXTENT_BYTES: usize = 16 << 20, shrunk = 4 << 10..=32 << 10;
+    /// The extents that its earlier calls have left are worth a write at this size.
+    MIN_EARLIER_EXTENT_BYTES: usize = 2 << 20, shrunk = 4 << 10..=32 << 10;
     /// The buffer's remaining cells are copied once the removed ones take this fraction of all.
     REMOVED_CELLS_DIVISOR: usize = 3, shrunk = 3..=64;
     /// A leaf of the buffer's index is split when it reaches this length.

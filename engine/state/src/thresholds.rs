@@ -23,13 +23,15 @@ base::thresholds! {
     CHUNK_KEYS: usize = 16, shrunk = 1..=4;
     /// The entries of a library's log may always take this much. A checkpoint's two syncs are cheap beside half of it.
     MIN_LOG_BYTES: u64 = 12 << 20, shrunk = 16 << 10..=512 << 10;
-    /// The bytes that scrubbing reads in one slice.
-    SCRUBBED_SLICE_BYTES: usize = 256 << 10, shrunk = 4 << 10..=64 << 10;
 
     // Snapshots.
 
     /// The deadlines in one record, which then has about 1 MiB.
     LEASES_PER_RECORD: usize = 1 << 16, shrunk = 1..=2;
+    /// A restore writes its history in batches of this size. After each, index pages are copied again when they change.
+    RESTORED_BATCH_BYTES: usize = 16 << 20, shrunk = 4 << 10..=32 << 10;
+    /// A restore writes a checkpoint at this many dirty bytes, if its keys arrive in order.
+    MAX_RESTORED_DIRTY_BYTES: usize = 64 << 20, shrunk = 16 << 10..=128 << 10;
 
     // `HashKV`.
 
@@ -48,11 +50,10 @@ base::thresholds! {
     MIN_FREED_BYTES: u64 = 1 << 20, shrunk = 4 << 10..=64 << 10;
 }
 
-/// The rows whose path the library's calls do not reach. The library spills only in a replay, and scrubs by the clock.
+/// The rows whose path the library's calls do not reach. The server's tests of apply take them.
 pub const ONLY_IN_SERVER: &[Row] = &[
     BATCH_MEMORY_DIVISOR.row(),
     MIN_BATCH_BYTES.row(),
-    SCRUBBED_SLICE_BYTES.row(),
     MAX_HASHED_STORE_BYTES.row(),
     MAX_HASHED_KEYS.row(),
     HASHED_SLICE_RECORDS.row(),

@@ -22,7 +22,7 @@ use super::test_fixture::{Fixture, ProposalResult};
 use super::tests::op;
 
 /// A random request of any kind, valid or not.
-fn random_request(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Vec<u8>) {
+pub(super) fn random_request(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Vec<u8>) {
     let key = |random: &mut ChaCha8Rng| Bytes::from(vec![b'a' + random.random_range(0..8)]);
     let end = |random: &mut ChaCha8Rng| match random.random_range(0..4) {
         0 => key(random),
@@ -153,7 +153,7 @@ fn same_entries_give_same_state_and_responses() {
 }
 
 /// A put, or a transaction of single keys. Half of the keys are those of `random_request`.
-fn random_simple_write(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Vec<u8>) {
+pub(super) fn random_simple_write(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Vec<u8>) {
     let key = |random: &mut ChaCha8Rng| match random.random_bool(0.5) {
         true => Bytes::from(vec![b'a' + random.random_range(0..8)]),
         false => Bytes::from(format!("{:03}/{:100}", random.random_range(0..400), "")),

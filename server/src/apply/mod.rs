@@ -37,6 +37,8 @@ pub(crate) mod test_fixture;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
+mod threshold_tests;
+#[cfg(test)]
 mod transcript;
 
 pub(crate) use handles::{Dependencies, FailStop, Handles, TaskNotifier};

@@ -131,7 +131,10 @@ fn run(case: Case) -> Result<World, String> {
 
 /// Describes the violation that `phases` meets, if any.
 fn check(world: &mut World, phases: impl FnOnce(&mut World)) -> Result<(), String> {
-    let Err(panic) = catch_unwind(AssertUnwindSafe(|| phases(world))) else { return Ok(()) };
+    let thresholds = world.thresholds.clone();
+    let Err(panic) = catch_unwind(AssertUnwindSafe(|| thresholds.run(|| phases(world)))) else {
+        return Ok(());
+    };
     let why = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
     Err(format!("at {} ms: {}", world.now, why.unwrap_or_default()))
 }
@@ -209,7 +212,7 @@ fn clusters_keep_their_promises() {
     if let Ok(case) = env::var("GRAVEN_SIM_CASE") {
         let mut world = World::new(Case::parse(&case).expect("GRAVEN_SIM_CASE is SEED:FAULTS:MUTANT"));
         world.is_verbose = true;
-        return world.simulate();
+        return check(&mut world, World::simulate).unwrap();
     }
     let first = test_size::seed(0);
     let count = seed_count(sized(QUICK_SEEDS, SEEDS));
@@ -268,12 +271,11 @@ fn replicas_keep_their_promises() {
 #[test]
 fn runs_are_deterministic() {
     let trace = || {
-        let mut world = World::new(Case::of(0, None));
-        if test_size::is_full() {
-            world.simulate()
-        } else {
-            world.run_faults_until(FAULTS_END / 5)
-        }
+        let mut world = World::new(Case::of(SEEDS, None));
+        let phases = |world: &mut World| {
+            if test_size::is_full() { world.simulate() } else { world.run_faults_until(FAULTS_END / 5) }
+        };
+        check(&mut world, phases).unwrap();
         world.trace
     };
     assert_eq!(trace(), trace());

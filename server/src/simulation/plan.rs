@@ -3,6 +3,7 @@
 use std::fmt;
 
 use base::mutants::{MUTANTS, Mutant};
+use base::thresholds::Draw;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replication::WritePolicy;
@@ -15,6 +16,8 @@ pub(super) const ELECTION: Millis = 10 * TICK;
 pub(super) const FAULTS_START: Millis = 5_000;
 /// All faults have ended by this time.
 pub(super) const FAULTS_END: Millis = 110_000;
+/// Lower seeds have the real thresholds. All others shrink them.
+const FIRST_SHRUNK_SEED: u64 = 8;
 /// From this seed to the next constant, every other run has [`Settings::shares_text`].
 pub(super) const FIRST_SHARED_TEXT_SEED: u64 = 100;
 /// From this seed on, the leaders of most runs serve followers from the log on disk.
@@ -39,6 +42,19 @@ pub(super) struct Case {
 impl Case {
     pub(super) fn of(seed: u64, mutant: Option<Mutant>) -> Case {
         Case { seed, faults: u64::MAX, mutant }
+    }
+
+    /// The thresholds that start threads never shrink, because a run must be deterministic.
+    pub(super) fn thresholds(self) -> Draw {
+        if self.seed < FIRST_SHRUNK_SEED {
+            return Draw::real();
+        }
+        let threaded = vec![
+            wal::thresholds::MAX_UNTHREADED_LOG_BYTES.row(),
+            wal::thresholds::MAX_UNTHREADED_FILE_BYTES.row(),
+            engine::thresholds::READS_PER_THREAD.row(),
+        ];
+        Draw::except(self.seed, threaded)
     }
 
     /// Reads what `Display` writes.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use base::thresholds::Draw;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use replication::{Bootstrap, InitialMember, Message};
@@ -76,6 +77,7 @@ pub(super) type Counts = BTreeMap<String, u64>;
 
 pub(super) struct World {
     pub(super) settings: Settings,
+    pub(super) thresholds: Draw,
     pub(super) rng: ChaCha8Rng,
     pub(super) now: Millis,
     /// `now`, shared with the members' clocks.
@@ -112,7 +114,9 @@ impl World {
     pub(super) fn new(case: Case) -> World {
         base::mutants::plant_fault(case.mutant.map(Into::into));
         let (settings, faults) = plan(case);
-        let mut world = World::idle(case.seed, settings);
+        let thresholds = case.thresholds();
+        let mut world = thresholds.run(|| World::idle(case.seed, settings));
+        world.thresholds = thresholds;
         world.network.distance = case.seed % 2;
         world.goals.extend(settings.has_witness.then_some((WITNESS, Goal::Witness)));
         faults.iter().for_each(|fault| world.plan_fast_puts(fault));
@@ -126,6 +130,7 @@ impl World {
     pub(super) fn idle(seed: u64, settings: Settings) -> World {
         let mut world = World {
             settings,
+            thresholds: Draw::real(),
             rng: ChaCha8Rng::seed_from_u64(!seed),
             now: 0,
             time: Arc::default(),

@@ -34,6 +34,7 @@ fn seeds_draw_the_whole_range_and_the_real_value() {
     let drawn = BTreeSet::from_iter((0..5000).map(|seed| Draw::new(seed).run(|| LARGE.get())));
     assert_eq!(drawn, BTreeSet::from_iter((3..=100).chain([1 << 30])));
     assert_eq!(LARGE.get(), 1 << 30);
+    assert!((0..20).all(|seed| Draw::except(seed, vec![LARGE.row()]).run(|| LARGE.get()) == 1 << 30));
 }
 
 #[test]

@@ -20,13 +20,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::thresholds::crossed;
 use engine::{Pacer, Reader, ScrubCursor};
 
 use super::ThreadStats;
 use crate::kv::StoreSizes;
 use crate::lease::Clock;
-use crate::thresholds::SCRUBBED_SLICE_BYTES;
+
+/// The bytes that one slice reads.
+const SLICE_BYTES: usize = 256 << 10;
 
 /// The minimum rate in bytes a second, so that a small store finishes quickly.
 const MIN_RATE: u64 = 1 << 20;
@@ -189,21 +190,15 @@ impl Pass {
     fn read_slice(&mut self, target: &mut ScrubParts) -> Result<(u64, bool), ScrubError> {
         match &mut self.phase {
             Phase::Engine(cursor) => {
-                let progress = target
-                    .reader
-                    .view()
-                    .scrub_slice(cursor, SCRUBBED_SLICE_BYTES.get())
-                    .map_err(ScrubError::Engine)?;
+                let progress =
+                    target.reader.view().scrub_slice(cursor, SLICE_BYTES).map_err(ScrubError::Engine)?;
                 if progress.done {
                     self.phase = Phase::Log;
-                } else {
-                    crossed!(SCRUBBED_SLICE_BYTES);
                 }
                 Ok((progress.bytes, false))
             }
             Phase::Log => {
-                let progress =
-                    target.log.slice(SCRUBBED_SLICE_BYTES.get() as u64).map_err(ScrubError::Log)?;
+                let progress = target.log.slice(SLICE_BYTES as u64).map_err(ScrubError::Log)?;
                 Ok((progress.bytes, progress.round_done))
             }
         }

@@ -3,12 +3,13 @@
 //! History is immutable, so a thread writes one batch while the next is built. The key index changes everywhere, and
 //! stays in memory up to a limit.
 
+use base::thresholds::crossed;
 use engine::{BackgroundWrite, BackgroundWriteDone, BackgroundWriter, Store};
+
+use crate::thresholds::{MAX_RESTORED_DIRTY_BYTES, RESTORED_BATCH_BYTES};
 
 use crate::snapshot::Error;
 
-/// The size of a history batch. After each batch, index pages are copied again when they change.
-const BATCH_BYTES: usize = 16 << 20;
 /// The most bytes that one background write compresses. With more, the writes of values that do not compress would
 /// overtake compression.
 const COMPRESSED_BATCH_BYTES: usize = 4 << 20;
@@ -16,8 +17,6 @@ const COMPRESSED_BATCH_BYTES: usize = 4 << 20;
 const MAX_DIRTY_BYTES: usize = 256 << 20;
 /// Keys that arrive in any order change most leaves between two checkpoints, so they get this fraction of the memory.
 const MEMORY_DIVISOR: u64 = 4;
-/// The limit for keys that arrive in order, whose leaves are written once.
-const SORTED_DIRTY_BYTES: usize = 64 << 20;
 
 /// Writes and compresses a store in the background. Dropping it waits for the write in progress.
 pub struct RestoreWriter {
@@ -42,7 +41,10 @@ impl RestoreWriter {
 
     pub(crate) fn for_sorted_keys() -> RestoreWriter {
         let writer = RestoreWriter::start();
-        RestoreWriter { max_dirty_bytes: writer.max_dirty_bytes.min(SORTED_DIRTY_BYTES), ..writer }
+        RestoreWriter {
+            max_dirty_bytes: writer.max_dirty_bytes.min(MAX_RESTORED_DIRTY_BYTES.get()),
+            ..writer
+        }
     }
 
     /// Starts the next write if one is due.
@@ -50,14 +52,18 @@ impl RestoreWriter {
         let due = store.checkpoint_backlog();
         let max_dirty_bytes = self.max_dirty_bytes.min(store.max_dirty_bytes());
         self.held_bytes = self.held_bytes.min(due.whole_bytes);
-        let has_full_batch = due.whole_bytes - self.held_bytes >= BATCH_BYTES;
+        let has_full_batch = due.whole_bytes - self.held_bytes >= RESTORED_BATCH_BYTES.get();
         if !has_full_batch && due.dirty_bytes < max_dirty_bytes {
             return Ok(());
         }
 
         self.wait(store)?;
         if store.checkpoint_backlog().dirty_bytes >= max_dirty_bytes {
+            crossed!(MAX_RESTORED_DIRTY_BYTES);
             store.checkpoint_now()?;
+        }
+        if has_full_batch {
+            crossed!(RESTORED_BATCH_BYTES);
         }
         let has_begun = self.begin(store);
         if !has_begun {

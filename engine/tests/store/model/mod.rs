@@ -8,7 +8,7 @@ mod naive;
 mod run;
 
 use base::thresholds::Paths;
-use engine::THRESHOLDS;
+use engine::thresholds::{SORTER_BLOCK_BYTES, TABLE};
 use harness::test_size;
 use run::{Run, Shape};
 
@@ -92,9 +92,9 @@ fn random_histories_agree_with_the_model_on_every_path() {
     if test_size::has_usual_seeds() {
         // Only Linux has the unnamed files in which an export sorts.
         let has_unnamed_files = cfg!(all(target_os = "linux", not(feature = "portable")));
-        let mut untaken = paths.untaken(THRESHOLDS);
-        untaken.retain(|name| has_unnamed_files || *name != "engine::SORTER_BLOCK_BYTES");
-        let undetected = paths.undetected(THRESHOLDS, |seed| random_history(seed).is_ok());
+        let mut untaken = paths.untaken(TABLE);
+        untaken.retain(|name| has_unnamed_files || *name != SORTER_BLOCK_BYTES.row().name);
+        let undetected = paths.undetected(TABLE, |seed| random_history(seed).is_ok());
         assert!(
             untaken.is_empty() && undetected.is_empty(),
             "untaken: {untaken:?}, undetected: {undetected:?}"

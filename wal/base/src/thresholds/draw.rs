@@ -13,9 +13,12 @@ const REAL_ONE_IN: u64 = 5;
 #[derive(Clone)]
 pub struct Draw(Arc<DrawState>);
 
+#[derive(Default)]
 struct DrawState {
     /// Without one, all thresholds keep their real values.
     seed: Option<u64>,
+    /// These keep their real values with any seed.
+    unshrunk: Vec<Row>,
     planted: Option<Row>,
     uses: Mutex<BTreeMap<&'static str, Uses>>,
 }
@@ -46,17 +49,22 @@ fn from_environment() -> Option<Draw> {
 impl Draw {
     /// Equal seeds give equal values.
     pub fn new(seed: u64) -> Draw {
-        Draw(Arc::new(DrawState { seed: Some(seed), planted: None, uses: Mutex::default() }))
+        Draw::except(seed, Vec::new())
+    }
+
+    /// As [`Draw::new`], but the `unshrunk` rows keep their real values.
+    pub fn except(seed: u64, unshrunk: Vec<Row>) -> Draw {
+        Draw(Arc::new(DrawState { seed: Some(seed), unshrunk, ..DrawState::default() }))
     }
 
     /// Only counts the paths.
     pub fn real() -> Draw {
-        Draw(Arc::new(DrawState { seed: None, planted: None, uses: Mutex::default() }))
+        Draw(Arc::default())
     }
 
     /// As [`Draw::new`], and the path behind `row` runs its bug.
     pub fn with_bug(seed: u64, row: Row) -> Draw {
-        Draw(Arc::new(DrawState { seed: Some(seed), planted: Some(row), uses: Mutex::default() }))
+        Draw(Arc::new(DrawState { seed: Some(seed), planted: Some(row), ..DrawState::default() }))
     }
 
     /// Runs `work` with these values.
@@ -81,7 +89,7 @@ impl Draw {
     /// Each power of two in the range is equally likely.
     fn value_of(&self, row: &Row) -> Option<u64> {
         let choice = mix(mix(self.0.seed?) ^ row.hash);
-        if choice.is_multiple_of(REAL_ONE_IN) {
+        if choice.is_multiple_of(REAL_ONE_IN) || self.0.unshrunk.contains(row) {
             return None;
         }
         let bits = |value: u64| u64::from(value.bit_width());

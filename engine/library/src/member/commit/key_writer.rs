@@ -3,6 +3,7 @@
 //! Most of the bytes of a large transaction are closed extents, which never change again. Writing them and reading them
 //! back takes longer than changing the tree, and needs little of the CPU.
 
+use base::thresholds::crossed;
 use engine::{BackgroundWriteDone, End, KeyRange, MAX_PUT_BYTES};
 use state::kv::Operation;
 use state::lease::{StoredLease, provisional_ttl};
@@ -12,16 +13,10 @@ use super::Committer;
 use super::without_log::KeysToDelete;
 use crate::key_range::successor;
 use crate::member::{Error, Expired};
+use crate::thresholds::{CHECKED_WRITE_BYTES, MAX_UNWRITTEN_EXTENT_BYTES, MIN_EARLIER_EXTENT_BYTES};
 
-/// Extents are written early once they take this fraction of the memory for changes, or this many bytes. The commit
-/// waits for the last part.
+/// Extents are written early once they take this fraction of the memory for changes, or [`MAX_UNWRITTEN_EXTENT_BYTES`].
 const EXTENTS_DIVISOR: usize = 4;
-const MAX_EXTENT_BYTES: usize = 16 << 20;
-/// The extents that earlier calls have left are worth a write at this size.
-const MIN_EARLIER_EXTENT_BYTES: usize = 2 << 20;
-
-/// The memory is checked after writes that may have taken this much. Each key may change a leaf of its own.
-const CHECK_INTERVAL_BYTES: usize = 64 << 10;
 
 /// See [`Exclusive::write_keys`](crate::member::Exclusive::write_keys). After an error, all its calls return that error.
 pub struct KeyWriter<'c> {
@@ -159,10 +154,12 @@ impl KeyWriter<'_> {
     }
 
     fn after_write(&mut self, bytes: usize) -> Result<(), Error> {
+        // Each key may change a leaf of its own.
         self.unchecked_bytes += bytes + LEAF_BYTES as usize;
-        if self.unchecked_bytes < CHECK_INTERVAL_BYTES {
+        if self.unchecked_bytes < CHECKED_WRITE_BYTES.get() {
             return Ok(());
         }
+        crossed!(CHECKED_WRITE_BYTES);
         self.make_room()
     }
 
@@ -179,7 +176,8 @@ impl KeyWriter<'_> {
             if self.committer.store().checkpoint_backlog().dirty_bytes >= limit {
                 self.committer.write_database(engine::Store::spill)?;
             }
-        } else if backlog.whole_bytes >= (limit / EXTENTS_DIVISOR).min(MAX_EXTENT_BYTES) {
+        } else if backlog.whole_bytes >= (limit / EXTENTS_DIVISOR).min(MAX_UNWRITTEN_EXTENT_BYTES.get()) {
+            crossed!(MAX_UNWRITTEN_EXTENT_BYTES);
             self.wait_for_extents()?;
             self.begin_extents();
         }
@@ -188,7 +186,8 @@ impl KeyWriter<'_> {
 
     /// The end of a call waits for the early write in progress. One that begins with the call has the most time.
     fn begin_earlier_extents(&mut self) {
-        if self.committer.store().checkpoint_backlog().whole_bytes >= MIN_EARLIER_EXTENT_BYTES {
+        if self.committer.store().checkpoint_backlog().whole_bytes >= MIN_EARLIER_EXTENT_BYTES.get() {
+            crossed!(MIN_EARLIER_EXTENT_BYTES);
             self.begin_extents();
         }
     }
