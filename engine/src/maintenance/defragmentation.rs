@@ -85,13 +85,16 @@ impl Defragmentation {
         let is_blocked = match self.stage {
             Stage::Shrink | Stage::Begin | Stage::Rewritten | Stage::Cleaned => false,
             Stage::Compaction(revision) => {
-                !store.has_dropped_records_up_to(revision) && !store.is_sweep_stuck(SweepPurpose::Rotation)
+                !store.has_dropped_records_up_to(revision)
+                    && !store.sweep.is_stuck(&store.working, SweepPurpose::Rotation)
             }
-            Stage::Fold => store.is_erasing_base() && !store.is_sweep_stuck(SweepPurpose::Erase),
+            Stage::Fold => {
+                store.sweep.is_erasing() && !store.sweep.is_stuck(&store.working, SweepPurpose::Erase)
+            }
             Stage::Rewrite => store.is_rewriting_values(),
-            Stage::Clean | Stage::Move => store.tree.defragment_awaits_read_ahead(),
-            Stage::Moved => store.tree.is_writing(),
-            Stage::Zero => store.tree.is_writing() || store.tree.has_unerased_free_pages(),
+            Stage::Clean | Stage::Move => store.working.tree.defragment_awaits_read_ahead(),
+            Stage::Moved => store.working.tree.is_writing(),
+            Stage::Zero => store.working.tree.is_writing() || store.working.tree.has_unerased_free_pages(),
         };
         !is_blocked
     }
@@ -106,7 +109,7 @@ impl Defragmentation {
 
     /// Whether a snapshot has replaced the store that this defragmentation was erasing.
     fn has_lost_its_store(&self, store: &Store) -> bool {
-        self.erased.is_some() && !store.tree.has_begun_erasure()
+        self.erased.is_some() && !store.working.tree.has_begun_erasure()
     }
 
     pub(crate) fn next_read_ahead(&self, store: &Store) -> Option<ReadAhead> {
@@ -148,17 +151,17 @@ impl Defragmentation {
         use Defragment::{Done, More, NeedsCheckpoint};
         let (stage, next) = match self.stage {
             Stage::Begin => {
-                store.tree.begin_erasure();
+                store.working.tree.begin_erasure();
                 self.erased = Some(store.removals());
                 (Stage::Compaction(store.compact_revision()), More)
             }
             Stage::Compaction(revision) => {
                 self.is_incomplete |= !store.has_dropped_records_up_to(revision);
-                store.begin_erasing_base();
+                store.sweep.begin_erasing();
                 (Stage::Fold, More)
             }
             Stage::Fold => {
-                self.is_incomplete |= !store.end_erasing_base();
+                self.is_incomplete |= !store.sweep.end_erasing();
                 (self.after_folding(store)?, More)
             }
             Stage::Rewrite => (Stage::Rewritten, NeedsCheckpoint),
@@ -175,14 +178,16 @@ impl Defragmentation {
             },
             Stage::Moved => {
                 store.publish();
-                store.tree.note_unerased_pages();
+                store.working.tree.note_unerased_pages();
                 (Stage::Zero, NeedsCheckpoint)
             }
-            Stage::Zero if store.tree.reclaim_pages() || store.tree.has_unerased_free_pages() => {
+            Stage::Zero
+                if store.working.tree.reclaim_pages() || store.working.tree.has_unerased_free_pages() =>
+            {
                 (Stage::Zero, More)
             }
             Stage::Zero => {
-                self.is_incomplete |= store.tree.zeroing_lacked_space();
+                self.is_incomplete |= store.working.tree.zeroing_lacked_space();
                 (Stage::Zero, Done)
             }
         };
@@ -192,7 +197,7 @@ impl Defragmentation {
 
     fn after_folding(&self, store: &mut Store) -> Result<Stage, Error> {
         fault!(ErasureFault::KeepsDictionaries, return Ok(begin_cleaning(store)));
-        if self.only_erases && !store.state.compressed {
+        if self.only_erases && !store.working.state.compressed {
             return Ok(begin_cleaning(store));
         }
         store.rewrite_values()?;
@@ -200,14 +205,14 @@ impl Defragmentation {
     }
 
     fn after_rewrite(&mut self, store: &mut Store) -> Result<Stage, Error> {
-        let old = store.replace_old_dictionaries()?;
+        let old = store.compressor.replace_old_dictionaries(&mut store.working)?;
         self.is_incomplete |= old == OldDictionaries::Kept;
         Ok(if old == OldDictionaries::Rewriting { Stage::Rewrite } else { begin_cleaning(store) })
     }
 }
 
 fn begin_cleaning(store: &mut Store) -> Stage {
-    store.tree.defragment_begin_cleaning();
+    store.working.tree.defragment_begin_cleaning();
     Stage::Clean
 }
 

@@ -102,7 +102,7 @@ impl InProgress {
         let new_bytes = store.appended_bytes().saturating_sub(self.appended_before);
         self.automatic.is_some()
             && self.goal == Goal::Shrink
-            && store.tree.has_ample_disk_space()
+            && store.working.tree.has_ample_disk_space()
             && would_refill(self.before, new_bytes, now.saturating_duration_since(self.begun))
     }
 
@@ -126,7 +126,7 @@ impl InProgress {
     fn join_request(&mut self, goal: Goal, store: &mut Store, now: Instant) {
         // One that only shrinks or only erases starts again, with the goal of the request and without a rate limit.
         if self.goal == Goal::Shrink || self.steps.only_erases {
-            store.end_erasing_base();
+            store.sweep.end_erasing();
             self.goal = goal;
             self.steps = goal.steps();
             self.automatic = None;
@@ -176,9 +176,9 @@ impl Defragmenter {
         let pause = current.charge(bytes, store, now);
         // The last stages copy nothing, and the sweep lacks its lent pages until they end.
         let waits_for_views = !current.steps.needs_all_pages()
-            && store.held_bytes() > MAX_HELD_BYTES + store.tree.in_use_bytes() / HELD_DIVISOR;
+            && store.held_bytes() > MAX_HELD_BYTES + store.working.tree.in_use_bytes() / HELD_DIVISOR;
         // A full disk may need the defragmentation that follows.
-        let waits_for_rate = !pause.is_zero() && store.tree.disk_state().can_grow();
+        let waits_for_rate = !pause.is_zero() && store.working.tree.disk_state().can_grow();
         store.sweep.is_erasure_paused = waits_for_views || waits_for_rate;
     }
 
@@ -203,7 +203,7 @@ impl Defragmenter {
 
         let before = store.sizes();
         // On a nearly full disk a defragmentation does not wait, because the log may need the space.
-        let appended = if store.tree.has_ample_disk_space() { store.appended_bytes() } else { 0 };
+        let appended = if store.working.tree.has_ample_disk_space() { store.appended_bytes() } else { 0 };
         let is_due = match &mut self.auto {
             Some(auto) => auto.is_due_under_load(now, before, store.revision(), appended),
             None => false,
@@ -282,7 +282,7 @@ impl Defragmenter {
     ) -> Result<(bool, Option<DefragmentFinished>), Error> {
         let Some(current) = &mut self.current else { return Ok((false, None)) };
         if current.is_in_vain(store, now) {
-            store.tree.defragment_stop();
+            store.working.tree.defragment_stop();
             return Ok((false, self.end(store, now)));
         }
         match current.steps.slice(store, pages)? {
@@ -319,7 +319,7 @@ impl Store {
     /// values that are compressed get new dictionaries, and the others stay plain. Returns false if the disk was too
     /// full to erase everything.
     pub fn erase_offline(mut self, mut now: Instant) -> Result<bool, Error> {
-        let progress = self.compress_only_compressed_values();
+        let progress = self.compressor.compress_only_compressed_values(&self.working, &mut self.sweep);
         let dirty_bytes = CheckpointPolicy::dirty_bytes_for(crate::process_memory());
         let mut schedules =
             Schedules::new(CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() }, now);
@@ -332,7 +332,7 @@ impl Store {
         }
 
         schedules.finish(&mut self, None, now)?;
-        self.restore_progress(progress);
+        self.compressor.restore_progress(&mut self.working, progress);
         self.checkpoint_now()?;
         Ok(!schedules.defragmenter.was_incomplete)
     }

@@ -37,7 +37,7 @@ impl GrowthSchedule {
         now: Instant,
         is_defragmenting: bool,
     ) -> Option<BackgroundWrite> {
-        let tree = &store.tree;
+        let tree = &store.working.tree;
         if tree.is_reclaiming() {
             return None;
         }
@@ -55,7 +55,7 @@ impl GrowthSchedule {
             return None;
         }
 
-        let growth = store.tree.begin_growth()?;
+        let growth = store.working.tree.begin_growth()?;
         self.retry_at = now + RETRY_INTERVAL;
         self.running = Some(state);
         Some(BackgroundWrite::Growth(Box::new(growth)))
@@ -64,7 +64,7 @@ impl GrowthSchedule {
     /// Whether an attempt comes before a checkpoint that is due. Steady writes to a full file always make one due, and
     /// only an attempt finds out that the disk has space again.
     pub(super) fn is_overdue(&self, store: &Store, now: Instant) -> bool {
-        !store.tree.disk_state().can_grow() && self.has_new_checkpoint && now >= self.retry_at
+        !store.working.tree.disk_state().can_grow() && self.has_new_checkpoint && now >= self.retry_at
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -80,7 +80,7 @@ impl GrowthSchedule {
 /// Grows the file on this thread if the background writer has fallen behind. `is_growing` means that the background
 /// writer was idle, and has just been asked to do so.
 pub(super) fn keep_reserve(store: &Store, is_growing: bool) -> Result<(), Error> {
-    let tree = &store.tree;
+    let tree = &store.working.tree;
     if !is_growing && !tree.is_reclaiming() && tree.disk_state().can_grow() {
         tree.secure_reserve(0)?;
     }
@@ -90,31 +90,31 @@ pub(super) fn keep_reserve(store: &Store, is_growing: bool) -> Result<(), Error>
 
 /// Whether the file cannot grow, and the dirty pages fill half of its free pages. Further changes might not fit.
 pub(super) fn is_filling_up(store: &Store) -> bool {
-    let dirty = store.tree.bytes_to_write();
-    !store.tree.disk_state().can_grow() && dirty > 0 && dirty >= store.tree.free_bytes() / 2
+    let dirty = store.working.tree.bytes_to_write();
+    !store.working.tree.disk_state().can_grow() && dirty > 0 && dirty >= store.working.tree.free_bytes() / 2
 }
 
 /// Whether a file that cannot grow needs a checkpoint now: while one still fits, or because it frees more than it
 /// writes.
 pub(super) fn needs_checkpoint(store: &Store) -> bool {
-    if is_filling_up(store) || store.sweep_needs_checkpoint() {
+    if is_filling_up(store) || store.sweep.needs_checkpoint(&store.working) {
         return true;
     }
-    if store.tree.disk_state().can_grow() || store.compaction_pending() {
+    if store.working.tree.disk_state().can_grow() || store.compaction_pending() {
         return false;
     }
-    store.tree.replaced_bytes() > store.tree.bytes_to_write()
+    store.working.tree.replaced_bytes() > store.working.tree.bytes_to_write()
 }
 
 /// The most pages for a slice that copies live data, so that the next checkpoint still fits. It is 0 if that checkpoint
 /// must come first.
 pub(super) fn max_copied_pages(store: &Store) -> usize {
-    if store.tree.reserve_bytes() == 0 {
+    if store.working.tree.reserve_bytes() == 0 {
         return usize::MAX;
     }
     if is_filling_up(store) {
         return 0;
     }
-    let pages = store.tree.deletion_room_pages() / 4;
+    let pages = store.working.tree.deletion_room_pages() / 4;
     usize::try_from(pages).unwrap_or(usize::MAX).max(1)
 }

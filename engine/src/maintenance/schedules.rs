@@ -160,7 +160,7 @@ impl Schedules {
 
     /// Whether background writes should leave the device to the log for half of the time.
     pub fn should_share_device(&self, store: &Store) -> bool {
-        self.inflow.is_light() && !self.is_sweep_behind(store) && store.tree.disk_state().can_grow()
+        self.inflow.is_light() && !self.is_sweep_behind(store) && store.working.tree.disk_state().can_grow()
     }
 
     /// Whether the last erasure has left pages of views, which later steps erase.
@@ -200,10 +200,10 @@ impl Schedules {
     /// Gives the store the settings that maintenance needs, and the schedule the store's current limits.
     fn configure(&mut self, store: &mut Store) {
         store.require_read_ahead();
-        store.tree.keep_reserve();
+        store.working.tree.keep_reserve();
         store.start_deferred_compression();
         self.checkpoints.limit_to(store.max_dirty_bytes());
-        self.checkpoints.in_use_bytes = store.tree.in_use_bytes();
+        self.checkpoints.in_use_bytes = store.working.tree.in_use_bytes();
     }
 
     fn expire_verifications_if_due(&mut self, store: &Store, now: Instant) {
@@ -218,10 +218,10 @@ impl Schedules {
         self.slices.observe_applied(store.applied().index, now);
         self.checkpoints.observe_applied(store.applied().index, now);
         self.checkpoints.records_to_replay = store.records_to_replay();
-        self.checkpoints.new_extent_bytes = store.tree.appended_early_bytes();
+        self.checkpoints.new_extent_bytes = store.working.tree.appended_early_bytes();
 
         // A full disk has its own rules for writes.
-        let has_space = self.checkpoints.had_space() && store.tree.disk_state().can_grow();
+        let has_space = self.checkpoints.had_space() && store.working.tree.disk_state().can_grow();
         let waiting_bytes = if has_space { self.checkpoints.new_extent_bytes } else { 0 };
         self.backpressure.observe(
             waiting_bytes,
@@ -248,7 +248,7 @@ impl Schedules {
     fn memory_pressure(&self, store: &Store) -> MemoryPressure {
         let configured = self.checkpoints.policy().full();
         let full = configured.min(store.max_dirty_bytes()).max(1);
-        let for_checkpoints = store.tree.checkpoint_memory_bytes();
+        let for_checkpoints = store.working.tree.checkpoint_memory_bytes();
         let beyond_limit_of_views = store.memory_bytes().saturating_sub(full as u64);
         let bytes = usize::try_from(for_checkpoints.max(beyond_limit_of_views)).unwrap_or(usize::MAX);
         // A policy has a minimum limit, which may still be too high for the address space. The bytes then count several
@@ -271,7 +271,7 @@ impl Schedules {
     }
 
     fn plan_next_step(&mut self, store: &Store, now: Instant) {
-        self.needs_expiry = store.tree.needs_expiry();
+        self.needs_expiry = store.working.tree.needs_expiry();
         let due_in = [self.checkpoint_in, self.defragmenter.due_in(now)].into_iter().flatten().min();
         let is_waiting = self.has_unfinished_work(store) || due_in == Some(Duration::ZERO);
         self.next_step = match (std::mem::take(&mut self.progress), self.next_step) {
@@ -286,13 +286,13 @@ impl Schedules {
         self.is_swapping
             || self.has_memory_to_release
             || store.compaction_pending()
-            || store.tree.has_lent_pages()
+            || store.working.tree.has_lent_pages()
             || store.is_reclaiming_base()
             || self.sweep.has_idle_folds(store)
             || self.defragmenter.is_running()
             || self.is_erasing
             || self.checkpoints.is_out_of_space()
-            || !store.tree.disk_state().can_grow()
+            || !store.working.tree.disk_state().can_grow()
     }
 }
 
@@ -301,6 +301,6 @@ impl Store {
     /// `wake` on its own thread, which may hold any lock. `wake` must only request a step. Only the first call counts,
     /// and the store does not keep `wake` alive.
     pub fn wake_on_verification(&self, wake: &Arc<dyn Fn() + Send + Sync>) {
-        self.tree.wake_on_verification(wake);
+        self.working.tree.wake_on_verification(wake);
     }
 }

@@ -99,7 +99,7 @@ impl SweepSchedule {
     /// Call it in each step of maintenance.
     pub(super) fn observe(&mut self, store: &mut Store, now: Instant) -> Result<(), Error> {
         store.measure_unswept()?;
-        store.choose_blind_puts();
+        store.sweep.choose_blind_puts(&store.working);
         let new_bytes = store.appended_bytes().saturating_sub(self.appended_bytes);
         self.appended_bytes = store.appended_bytes();
         if new_bytes > 0 {
@@ -107,13 +107,13 @@ impl SweepSchedule {
         }
         self.is_idle = now.saturating_duration_since(self.last_write) >= IDLE_AFTER;
 
-        let by_memory = store.tree.pager().process_memory() / MEMORY_DIVISOR;
+        let by_memory = store.working.tree.pager().process_memory() / MEMORY_DIVISOR;
         // A backlog must not make the rotation longer.
-        let by_data = (store.tree.in_use_bytes() / DATA_DIVISOR)
-            .min(store.estimate_live_bytes() / LIVE_DIVISOR)
+        let by_data = (store.working.tree.in_use_bytes() / DATA_DIVISOR)
+            .min(store.working.estimate_live_bytes() / LIVE_DIVISOR)
             .max(SHORT_ROTATION_BYTES.get());
         let rotation_memory = by_memory.clamp(MIN_ROTATION_BYTES, MAX_ROTATION_BYTES).min(by_data);
-        let record_bytes = store.average_record_bytes().unwrap_or(HEAD_BYTES);
+        let record_bytes = store.working.average_record_bytes().unwrap_or(HEAD_BYTES);
         self.rotation_bytes = rotation_memory * record_bytes / (record_bytes + HEAD_BYTES);
 
         let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.observed_at, now));
@@ -137,7 +137,8 @@ impl SweepSchedule {
         };
         self.lead_bytes = (self.lead_bytes + factor * new_bytes).min(self.debt_bytes);
 
-        let read_bytes = store.take_delta_read_bytes() * if self.is_idle { IDLE_FOLD_FACTOR } else { 1 };
+        let read_bytes =
+            store.working.take_delta_read_bytes() * if self.is_idle { IDLE_FOLD_FACTOR } else { 1 };
         self.fold_bytes = if store.has_deltas()? { self.fold_bytes.saturating_add(read_bytes) } else { 0 };
         if new_bytes > 0 || read_bytes > 0 {
             self.last_use = now;
@@ -157,7 +158,7 @@ impl SweepSchedule {
         store.sweep.has_large_deltas()
             && !self.last_idle_fold.is_some_and(is_too_soon)
             && store.base_exceeds_memory()
-            && store.tree.has_ample_disk_space()
+            && store.working.tree.has_ample_disk_space()
     }
 
     fn has_paused(&self) -> bool {
@@ -168,7 +169,7 @@ impl SweepSchedule {
     pub(super) fn is_behind(&self, store: &Store) -> bool {
         // A full disk has its own rules for writes.
         let max_lead_bytes = (self.rotation_bytes / LEAD_DIVISOR).max(MIN_LEAD_BYTES.get());
-        let is_behind = self.lead_bytes > max_lead_bytes && store.tree.disk_state().can_grow();
+        let is_behind = self.lead_bytes > max_lead_bytes && store.working.tree.disk_state().can_grow();
         if is_behind {
             crossed!(MIN_LEAD_BYTES);
         }
@@ -186,15 +187,15 @@ impl SweepSchedule {
         let needs_all_pages = needs_all_pages && self.is_idle && !store.compaction_pending();
         let has_work =
             store.compaction_pending() || !self.is_idle || self.running > 0 || self.wants_fold(store);
-        let bytes = (store.tree.in_use_bytes() / LENT_DIVISOR).min(MAX_LENT_BYTES);
+        let bytes = (store.working.tree.in_use_bytes() / LENT_DIVISOR).min(MAX_LENT_BYTES);
         let is_lending =
             has_work && !needs_all_pages && bytes >= MIN_LENT_BYTES.get() && store.compact_revision() > 0;
-        self.is_lending = is_lending && store.tree.disk_state().can_grow();
+        self.is_lending = is_lending && store.working.tree.disk_state().can_grow();
         if is_lending {
             crossed!(MIN_LENT_BYTES);
         }
-        if is_lending || store.tree.has_lent_pages() {
-            store.tree.lend_pages(if is_lending { bytes } else { 0 })?;
+        if is_lending || store.working.tree.has_lent_pages() {
+            store.working.tree.lend_pages(if is_lending { bytes } else { 0 })?;
         }
         Ok(())
     }
@@ -211,14 +212,14 @@ impl SweepSchedule {
     ) -> Result<Option<SweepStep>, Error> {
         // Runs that have found no lent pages wait in memory for an early write.
         if self.running >= max_steps
-            || store.tree.early_bytes() - store.tree.appended_early_bytes()
+            || store.working.tree.early_bytes() - store.working.tree.appended_early_bytes()
                 > MAX_UNWRITTEN_WRITES * EARLY_WRITE_BYTES.get()
         {
             return Ok(None);
         }
         // More pages are lent when the background write has ended.
-        let lacks_pages = store.tree.unused_lent_bytes() < (self.running as u64 + 1) * STEP_BYTES;
-        if self.is_lending && lacks_pages && store.tree.has_background_write() {
+        let lacks_pages = store.working.tree.unused_lent_bytes() < (self.running as u64 + 1) * STEP_BYTES;
+        if self.is_lending && lacks_pages && store.working.tree.has_background_write() {
             return Ok(None);
         }
         let mut step = store.begin_urgent_sweep()?;
@@ -237,7 +238,7 @@ impl SweepSchedule {
         }
         if step.is_some() {
             // A step pays half for its share of the partitions, and half for the records that it moves.
-            self.pay(self.rotation_bytes / 2 / store.count_steps().max(1));
+            self.pay(self.rotation_bytes / 2 / store.sweep.count_steps(&store.working).max(1));
         } else if self.wants_fold(store) {
             if self.fold_bytes < fold_cost(store) {
                 self.last_idle_fold = Some(self.observed_at);
@@ -264,19 +265,19 @@ impl SweepSchedule {
 
 /// With the lag, the store must still fit into half of the memory.
 fn max_lag_bytes(store: &Store) -> u64 {
-    if !store.tree.has_ample_disk_space() || store.base_exceeds_memory() {
+    if !store.working.tree.has_ample_disk_space() || store.base_exceeds_memory() {
         return 0;
     }
-    let live_bytes = store.estimate_live_bytes();
+    let live_bytes = store.working.estimate_live_bytes();
     let by_data =
         live_bytes.saturating_sub(UNLAGGED_PARTITIONS.get() * store.sweep.shape.partition_bytes as u64);
     if by_data > 0 {
         crossed!(UNLAGGED_PARTITIONS);
     }
-    (by_data + by_data / 2).min((store.tree.pager().process_memory() / 4).saturating_sub(live_bytes))
+    (by_data + by_data / 2).min((store.working.tree.pager().process_memory() / 4).saturating_sub(live_bytes))
 }
 
 /// The bytes that the fold of an average partition reads and writes.
 fn fold_cost(store: &Store) -> u64 {
-    (2 * store.state.base.data_bytes / store.count_partitions()).max(1)
+    (2 * store.working.state.base.data_bytes / store.working.count_partitions()).max(1)
 }

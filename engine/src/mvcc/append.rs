@@ -6,7 +6,7 @@ use super::inconsistencies::{inconsistent, malformed_extent};
 use super::layout::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES, Length, Location};
 use super::layout::record::NewRecord;
 use super::read::records;
-use super::{Revision, Store};
+use super::{Revision, Store, Working};
 use crate::btree::{CopyingCursor, Tree};
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, PAGE_BYTES};
@@ -107,6 +107,23 @@ impl Appender {
     }
 }
 
+impl Working {
+    /// Puts the open extent into the tree. If it continues a shorter extent, it replaces that one.
+    pub(super) fn close_tail(&mut self) -> Result<(), Error> {
+        self.appender.close(&mut self.tree)
+    }
+
+    pub(super) fn close_tail_or_poison(&mut self) -> Result<(), Error> {
+        // The extent's records may be missing from the tree after an error.
+        self.close_tail().inspect_err(|_| self.tree.poison())
+    }
+
+    /// Of the records since the store was opened.
+    pub(crate) fn average_record_bytes(&self) -> Option<u64> {
+        self.appender.appended.bytes.checked_div(self.appender.appended.records)
+    }
+}
+
 impl Store {
     /// Appends a record to the history and returns its location in its extent. `revision` must be the highest so far.
     #[inline]
@@ -117,17 +134,20 @@ impl Store {
     ) -> Result<Location, Error> {
         let bytes = record.len();
         // Deletions continue on a full disk, so their extents must fit into single free pages there.
-        let needs_single_page = record.is_tombstone() && self.tree.is_short_of_spans();
+        let needs_single_page = record.is_tombstone() && self.working.tree.is_short_of_spans();
         let length = if needs_single_page { Length::Shortest } else { Length::Normal };
         // A record that the base will keep gets an extent of its own.
         let is_kept = bytes >= KEPT_RECORD_BYTES.real();
-        if is_kept || !self.appender.accepts(revision, bytes, length) || self.appender.has_kept_record {
-            self.close_tail()?;
-            self.appender.tail = Some(self.open_tail(revision, bytes, length, is_kept)?);
-            self.appender.has_kept_record = is_kept;
+        if is_kept
+            || !self.working.appender.accepts(revision, bytes, length)
+            || self.working.appender.has_kept_record
+        {
+            self.working.close_tail()?;
+            self.working.appender.tail = Some(self.open_tail(revision, bytes, length, is_kept)?);
+            self.working.appender.has_kept_record = is_kept;
         }
 
-        let location = self.appender.append(&mut self.tree, revision, record, bytes)?;
+        let location = self.working.appender.append(&mut self.working.tree, revision, record, bytes)?;
         self.count_appended_record(bytes);
         Ok(Location { checksum: self.checksum_of_appended(location), ..location })
     }
@@ -138,32 +158,22 @@ impl Store {
         if location.len as usize >= KEPT_RECORD_BYTES.real() {
             return None;
         }
-        Some(crc32fast::hash(self.tree.open_value()?.front.get(location.in_records())?))
+        Some(crc32fast::hash(self.working.tree.open_value()?.front.get(location.in_records())?))
     }
 
     /// Adds a new record of `bytes` bytes to the store's totals.
     #[inline(always)]
     fn count_appended_record(&mut self, bytes: usize) {
         let stored_bytes = (bytes + DIR_ENTRY_BYTES) as u64;
-        self.state.history_bytes = self.state.history_bytes.saturating_add(stored_bytes);
-        if self.state.compressed {
-            self.state.recent.bytes = self.state.recent.bytes.saturating_add(stored_bytes);
+        self.working.state.history_bytes = self.working.state.history_bytes.saturating_add(stored_bytes);
+        if self.working.state.compressed {
+            self.working.state.recent.bytes = self.working.state.recent.bytes.saturating_add(stored_bytes);
         }
-    }
-
-    /// Puts the open extent into the tree. If it continues a shorter extent, it replaces that one.
-    pub(super) fn close_tail(&mut self) -> Result<(), Error> {
-        self.appender.close(&mut self.tree)
     }
 
     /// The bytes of all records since the store was opened.
     pub(crate) fn appended_bytes(&self) -> u64 {
-        self.appender.appended.bytes
-    }
-
-    /// Of the records since the store was opened.
-    pub(crate) fn average_record_bytes(&self) -> Option<u64> {
-        self.appender.appended.bytes.checked_div(self.appender.appended.records)
+        self.working.appender.appended.bytes
     }
 
     /// Opens an extent for a record: a copy of the last extent if that is small, otherwise a new one.
@@ -182,7 +192,7 @@ impl Store {
         let needed_bytes = extent::span_bytes(1, bytes) + DIR_ENTRY_BYTES + PAGE_BYTES;
         let pages = needed_bytes.div_ceil(PAGE_BYTES).max(TAIL_PAGES);
         let pages = u32::try_from(pages).expect("records are below 4 GiB");
-        self.tree.open_at(revision.to_key(), pages, EXTENT_HEADER_BYTES, AS_APPENDED)?;
+        self.working.tree.open_at(revision.to_key(), pages, EXTENT_HEADER_BYTES, AS_APPENDED)?;
         Ok(Tail { first: revision, last: revision, count: 0, bytes: 0 })
     }
 
@@ -194,7 +204,7 @@ impl Store {
         bytes: usize,
         length: Length,
     ) -> Result<Option<Tail>, Error> {
-        let bucket = self.tree.bucket(schema::REVISIONS);
+        let bucket = self.working.tree.bucket(schema::REVISIONS);
         let Some(found) = bucket.floor(revision.to_number())? else { return Ok(None) };
         if found.value().len() >= length.min_bytes() {
             return Ok(None);
@@ -214,7 +224,7 @@ impl Store {
 
         let tail = Tail { first, last, count: extent.len(), bytes: extent.encoded_records().len() };
         // The extent's entry in `dropped` would not match the longer extent.
-        let has_dropped_records = self.tree.get(schema::DROPPED, &first.to_key())?.is_some();
+        let has_dropped_records = self.working.tree.get(schema::DROPPED, &first.to_key())?.is_some();
         // A rewrite skips the open extent, whose records would keep their old dictionary.
         let awaits_rewrite = weight != AS_APPENDED && self.is_rewriting_values();
         if has_dropped_records || awaits_rewrite || !tail.accepts(revision, bytes, length) {
@@ -226,8 +236,8 @@ impl Store {
         fault!(EngineFault::ContinuedAsAppended, let weight = AS_APPENDED);
         self.compressor.extent_changed(first);
         // The old records keep their offsets, so the extent keeps its weight.
-        self.tree.open_at(first.to_key(), TAIL_PAGES as u32, EXTENT_HEADER_BYTES, weight)?;
-        self.tree.extend_open([&records], &directory)?;
+        self.working.tree.open_at(first.to_key(), TAIL_PAGES as u32, EXTENT_HEADER_BYTES, weight)?;
+        self.working.tree.extend_open([&records], &directory)?;
         Ok(Some(tail))
     }
 }

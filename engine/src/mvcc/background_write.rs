@@ -124,14 +124,14 @@ impl ExtentWrite {
 impl Store {
     /// The settings of the background writes that begin later.
     pub fn write_settings_mut(&mut self) -> &mut btree::WriteSettings {
-        &mut self.tree.write_settings
+        &mut self.working.tree.write_settings
     }
 
     /// Starts an early write of about `bytes` bytes of closed extents, oldest first. Returns `None` if a background
     /// write is in progress, no extent is waiting, or a change is unpublished.
     pub fn begin_extents(&mut self, bytes: usize) -> Option<ExtentWrite> {
         self.assert_no_partial_write();
-        if self.tree.has_background_write() {
+        if self.working.tree.has_background_write() {
             return None;
         }
 
@@ -143,7 +143,7 @@ impl Store {
             schema::DICTIONARIES => true,
             _ => false,
         };
-        let early = self.tree.begin_early_except(bytes, stays_in_memory).map(Box::new);
+        let early = self.working.tree.begin_early_except(bytes, stays_in_memory).map(Box::new);
         let compression = self.begin_compression(bytes).map(Box::new);
         if early.is_none() && compression.is_none() {
             return None;
@@ -153,13 +153,13 @@ impl Store {
 
     /// Like [`Store::begin_extents`], without waiting for compression.
     pub(crate) fn begin_extents_as_they_are(&mut self, bytes: usize) -> Option<ExtentWrite> {
-        self.tree.begin_early_except(bytes, |_, _| false).map(ExtentWrite::of)
+        self.working.tree.begin_early_except(bytes, |_, _| false).map(ExtentWrite::of)
     }
 
     /// Points the store at the written extents. Their memory is freed after the next [`Store::publish`].
     pub fn end_extents(&mut self, done: ExtentWriteDone) -> Result<(), Error> {
         if let Some(early) = done.early {
-            self.tree.end_early(*early)?;
+            self.working.tree.end_early(*early)?;
         }
         if let Some(job) = done.compression {
             self.end_compression(*job)?;
@@ -172,15 +172,15 @@ impl Store {
     /// The memory of the dirty pages, and the memory that the events of the deferred changes would take.
     #[inline]
     pub fn changed_bytes(&self) -> usize {
-        self.tree.dirty_bytes() + self.reporter.deferred_bytes()
+        self.working.tree.dirty_bytes() + self.reporter.deferred_bytes()
     }
 
     /// Call it when the changes are published.
     #[cold]
     pub(super) fn end_spills(&mut self) {
         self.has_spills = false;
-        self.tree.end_spills();
-        self.compress_stored_history();
+        self.working.tree.end_spills();
+        self.compressor.compress_stored_history(&self.working);
     }
 }
 
@@ -204,10 +204,10 @@ impl Write<'_> {
         assert!(store.exclusive.is_none(), "an exclusive write has its own spills");
         if !store.has_spills {
             store.has_spills = true;
-            store.tree.begin_spills();
+            store.working.tree.begin_spills();
         }
         store.reporter.drop_deferred();
-        store.close_tail_or_poison()?;
-        store.tree.spill(pace)
+        store.working.close_tail_or_poison()?;
+        store.working.tree.spill(pace)
     }
 }

@@ -51,7 +51,7 @@ impl Reader {
 impl Store {
     /// Replaces the cached positions that the writer's puts, deletes and lookups use until the next [`Store::publish`].
     pub fn offer_hints(&mut self, positions: WriteHints) {
-        self.tree.offer_positions(positions.0);
+        self.working.tree.offer_positions(positions.0);
     }
 
     /// Finds and offers cached positions on the writer's own thread, and reads their missing leaves together. A small
@@ -66,14 +66,14 @@ impl Store {
     }
 
     fn offer_positions_of<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
-        if has_many_heads(self.tree.bucket(schema::KEYS)) {
+        if has_many_heads(self.working.tree.bucket(schema::KEYS)) {
             let positions = self.reader.find_positions(keys, MissingLeaves::Read);
             self.offer_hints(positions);
         }
     }
 
     fn puts_may_wait_for_base(&self) -> bool {
-        self.state.base.data_bytes > 0 && !self.sweep.puts_blindly && self.contents().is_cold()
+        self.working.state.base.data_bytes > 0 && !self.sweep.puts_blindly && self.contents().is_cold()
     }
 
     /// Reads the missing pages of these keys in both layers.

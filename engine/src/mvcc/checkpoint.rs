@@ -82,40 +82,45 @@ impl Store {
     /// The changes that a checkpoint would write now.
     pub fn checkpoint_backlog(&self) -> CheckpointBacklog {
         CheckpointBacklog {
-            dirty_bytes: self.tree.dirty_bytes(),
-            whole_bytes: self.tree.early_bytes(),
-            replaced_bytes: self.tree.replaced_bytes(),
-            room_bytes: self.tree.bytes_for_dirty_pages(),
-            entries: self.state.applied.index.saturating_sub(self.durable.applied.index),
+            dirty_bytes: self.working.tree.dirty_bytes(),
+            whole_bytes: self.working.tree.early_bytes(),
+            replaced_bytes: self.working.tree.replaced_bytes(),
+            room_bytes: self.working.tree.bytes_for_dirty_pages(),
+            entries: self.working.state.applied.index.saturating_sub(self.durable.applied.index),
             record_bytes: self.appended_bytes() - self.durable.appended.bytes,
         }
     }
 
     /// The records that a restart would replay.
     pub(crate) fn records_to_replay(&self) -> u64 {
-        self.appender.appended().records - self.durable.appended.records
+        self.working.appender.appended().records - self.durable.appended.records
     }
 
     /// Whether the last completed checkpoint contains every change. False after a failure, with unpublished changes,
     /// and during a checkpoint.
     pub fn is_checkpointed(&self) -> bool {
-        self.appender.open_extent().is_none() && self.state == self.published && self.tree.is_checkpointed()
+        self.working.appender.open_extent().is_none()
+            && self.working.state == self.published
+            && self.working.tree.is_checkpointed()
     }
 
     /// Starts a checkpoint of the published state. Returns `None` if one is in progress, nothing has changed, or a
     /// change is unpublished. In the last case, retry after [`Store::publish`].
     pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
         self.assert_no_partial_write();
-        if !self.tree.may_checkpoint() || !self.is_published() {
+        if !self.working.tree.may_checkpoint() || !self.is_published() {
             return None;
         }
 
         // A checkpoint writes only the tree, so the open extent must enter the tree first.
-        fault!(EngineFault::TailNotInCheckpoint, self.appender.roll_back(self.appender.appended()));
-        if self.appender.open_extent().is_some() {
-            if self.close_tail().is_err() {
+        fault!(
+            EngineFault::TailNotInCheckpoint,
+            self.working.appender.roll_back(self.working.appender.appended())
+        );
+        if self.working.appender.open_extent().is_some() {
+            if self.working.close_tail().is_err() {
                 // The extent's records may now be missing from the tree, so no checkpoint may follow.
-                self.tree.poison();
+                self.working.tree.poison();
                 return None;
             }
             self.publish();
@@ -123,45 +128,47 @@ impl Store {
 
         let mut dictionary = None;
         fault!(EngineFault::DictionaryNotDurable, dictionary = self.truncate_newest_dictionary());
-        let tree = self.tree.begin_checkpoint();
+        let tree = self.working.tree.begin_checkpoint();
         fault!(EngineFault::DictionaryNotDurable, self.restore_dictionary(dictionary));
         let mut tree = tree?;
-        if self.state.revision == self.opened_revision && self.tree.dirty_bytes() <= MAX_DIRECT_BYTES {
+        if self.working.state.revision == self.opened_revision
+            && self.working.tree.dirty_bytes() <= MAX_DIRECT_BYTES
+        {
             tree.bypass_cache();
         }
-        let position = WritePosition::new(self.published.applied, self.appender.appended());
+        let position = WritePosition::new(self.published.applied, self.working.appender.appended());
         Some(Checkpoint { tree, position })
     }
 
     /// Completes a checkpoint with the whole swap in one call. The memory of the written pages is freed after the next
     /// [`Store::publish`], once older views are dropped.
     pub fn end_checkpoint(&mut self, done: CheckpointDone) -> Result<(), Error> {
-        if !self.tree.has_begun(&done.tree) {
+        if !self.working.tree.has_begun(&done.tree) {
             // The checkpoint belongs to a store that `install` has replaced.
             return Ok(());
         }
         self.durable = done.position;
-        self.tree.end_checkpoint(done.tree)
+        self.working.tree.end_checkpoint(done.tree)
     }
 
     /// Completes a checkpoint, which advances [`Store::durable_applied`], and starts its swap. Call
     /// [`Store::swap_slice`] until it returns false, to free the memory of the written pages. A checkpoint of a
     /// replaced store is ignored.
     pub fn swap_begin(&mut self, done: CheckpointDone) {
-        let is_own = self.tree.has_begun(&done.tree);
+        let is_own = self.working.tree.has_begun(&done.tree);
         fault!(Mutant::UpkeepOutlivesSnapshot, let is_own = true);
         if !is_own {
             return;
         }
         self.durable = done.position;
-        self.tree.swap_begin(done.tree);
+        self.working.tree.swap_begin(done.tree);
     }
 
     /// Swaps references to memory for references to the file, in up to `max_pages` pages. Returns whether work remains.
     /// Any operation is allowed between two slices, but the next checkpoint starts only after the last one. Publish
     /// afterwards, because older views pin the memory.
     pub fn swap_slice(&mut self, max_pages: usize) -> Result<bool, Error> {
-        self.tree.swap_slice(max_pages)
+        self.working.tree.swap_slice(max_pages)
     }
 
     /// Publishes, checkpoints and releases memory on this thread. For a caller with exclusive use of the store.

@@ -23,14 +23,14 @@ impl Store {
         self.assert_no_partial_write();
         assert!(self.is_checkpointed(), "an exclusive write begins at a checkpoint");
         assert!(!self.reporter.has_observer(), "an observer cannot undo changes");
-        self.tree.begin_exclusive();
+        self.working.tree.begin_exclusive();
         self.exclusive = Some(ExclusiveWrite::default());
     }
 
     /// The number of changes of the exclusive write, if one is open. It includes the puts that wait for a direct load.
     #[inline]
     pub fn exclusive_changes(&self) -> Option<i64> {
-        self.exclusive.map(|write| write.change_count + self.sweep.count_waiting_puts() as i64)
+        self.exclusive.map(|write| write.change_count + self.load.count_waiting_puts() as i64)
     }
 
     fn open_exclusive(&self) -> ExclusiveWrite {
@@ -67,23 +67,24 @@ impl Store {
     /// The counters with the changes so far.
     fn exclusive_state(&self) -> State {
         let has_changes = self.open_exclusive().change_count > 0;
-        let revision = if has_changes { self.state.revision + 1 } else { self.state.revision };
-        State { revision, ..self.state }
+        let revision =
+            if has_changes { self.working.state.revision + 1 } else { self.working.state.revision };
+        State { revision, ..self.working.state }
     }
 
     /// A view with the changes so far, which no [`Reader`](super::Reader) gets. It stays valid after an abort.
     pub fn exclusive_view(&mut self) -> Result<View, Error> {
         self.assert_no_partial_write();
         self.end_load()?;
-        Ok(View::new(self.tree.publish(), self.exclusive_state()))
+        Ok(View::new(self.working.tree.publish(), self.exclusive_state()))
     }
 
     /// Moves the changes of the exclusive write from memory to the file. Errors are as in
     /// [`Checkpoint::run`](super::Checkpoint::run), and the reserve of the file counts as used.
     pub fn spill(&mut self) -> Result<(), Error> {
         self.assert_no_partial_write();
-        self.close_tail_or_poison()?;
-        self.tree.spill(&mut |_| ())
+        self.working.close_tail_or_poison()?;
+        self.working.tree.spill(&mut |_| ())
     }
 
     /// Starts an early write of all closed extents that are in memory. `None` if there are none. Until
@@ -91,7 +92,7 @@ impl Store {
     #[must_use]
     pub fn begin_exclusive_extents(&mut self) -> Option<ExtentWrite> {
         self.assert_no_partial_write();
-        self.tree.begin_exclusive_early_write().map(ExtentWrite::of)
+        self.working.tree.begin_exclusive_early_write().map(ExtentWrite::of)
     }
 
     /// Takes the result of the write from [`Store::begin_exclusive_extents`], and points the exclusive write at the
@@ -100,7 +101,7 @@ impl Store {
         &mut self,
         result: Result<BackgroundWriteDone, Error>,
     ) -> Result<bool, Error> {
-        self.tree.take_back_borrowed();
+        self.working.tree.take_back_borrowed();
         match result? {
             BackgroundWriteDone::Extents(done) => self.end_extents(done).map(|()| true),
             BackgroundWriteDone::NoRoom => Ok(false),
@@ -108,25 +109,20 @@ impl Store {
         }
     }
 
-    pub(super) fn close_tail_or_poison(&mut self) -> Result<(), Error> {
-        // The extent's records may be missing from the tree after an error.
-        self.close_tail().inspect_err(|_| self.tree.poison())
-    }
-
     /// Makes the exclusive write durable with a checkpoint at the index `applied`, and returns its revision. Readers
     /// see it after [`Store::publish`]. After a lack of space it is still open.
     pub fn commit_exclusive(&mut self, applied: Applied) -> Result<i64, Error> {
         self.assert_no_partial_write();
         self.end_load()?;
-        self.close_tail_or_poison()?;
+        self.working.close_tail_or_poison()?;
         let state = State { applied, ..self.exclusive_state() };
-        self.tree.set_meta(state.encode());
-        self.tree.commit_exclusive()?;
+        self.working.tree.set_meta(state.encode());
+        self.working.tree.commit_exclusive()?;
 
         self.exclusive = None;
-        self.state = state;
-        self.durable = WritePosition::new(applied, self.appender.appended());
-        self.compress_stored_history();
+        self.working.state = state;
+        self.durable = WritePosition::new(applied, self.working.appender.appended());
+        self.compressor.compress_stored_history(&self.working);
         while self.release_memory() {}
         Ok(state.revision)
     }
@@ -134,17 +130,18 @@ impl Store {
     /// Call it right after [`Store::commit_exclusive`], so that the write survives the corruption of either meta page.
     /// Errors are as in [`Checkpoint::run`](super::Checkpoint::run).
     pub fn repeat_checkpoint(&mut self) -> Result<(), Error> {
-        self.tree.repeat_checkpoint()
+        self.working.tree.repeat_checkpoint()
     }
 
     /// Undoes the exclusive write, and publishes. An error is a storage failure.
     pub fn abort_exclusive(&mut self) -> Result<(), Error> {
         self.assert_no_partial_write();
-        self.tree.abort_exclusive()?;
+        self.working.tree.abort_exclusive()?;
         self.exclusive = None;
-        self.state = self.published;
+        self.working.state = self.published;
+        self.load.roll_back();
         self.sweep.roll_back();
-        self.appender.roll_back(self.durable.appended());
+        self.working.appender.roll_back(self.durable.appended());
         self.publish();
         while self.release_memory() {}
         Ok(())

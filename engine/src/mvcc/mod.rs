@@ -17,6 +17,7 @@ mod reporter;
 mod reserve;
 mod store;
 mod system;
+mod working;
 mod write;
 
 pub use self::base::{BaseHeads, BaseShape, SweepStep, Swept};
@@ -50,4 +51,5 @@ pub use read::view::{Reader, View};
 pub use reporter::{DeferredChanges, Observer, StoreEvent};
 pub use store::{HeldView, OpenInfo, Sizes, Store};
 pub use system::SystemBucket;
+pub(crate) use working::Working;
 pub use write::{Change, ChangeKind, FinishedWrite, FoundKey, MAX_PUT_BYTES, Write};

@@ -154,9 +154,7 @@ impl Store {
     }
 }
 
-// Notifications of all changes to a store, sufficient to keep a copy up to date.
-
-/// One notification for an [`Observer`].
+/// One notification for an [`Observer`]. Together they report all changes to a store, and suffice to keep a copy up to date.
 #[derive(Clone, Copy)]
 pub enum StoreEvent<'a> {
     /// The state that the following events apply to. Sent first, and whenever another store is installed.

@@ -1,6 +1,5 @@
 //! The room and the reserve (`btree::space::reserve`), for the module `space` of `graven-state`.
 
-use super::layout::extent::Length;
 use super::layout::long_keys::MAX_SHORT_KEY_BYTES;
 use super::{KeyRange, Store};
 use crate::btree::Room;
@@ -45,11 +44,11 @@ impl LongestKeys {
 impl Store {
     /// From now on, the reserve holds the deletion of any one key, however long that is and however small the store.
     pub fn reserve_for_any_key(&mut self) {
-        self.tree.reserve_mut().longest_key_pages = Some(self.longest_keys().pages);
+        self.working.tree.reserve_mut().longest_key_pages = Some(self.longest_keys().pages);
     }
 
     fn longest_keys(&self) -> LongestKeys {
-        self.sweep.longest_keys.unwrap_or(self.state.base.longest_keys)
+        self.sweep.longest_keys.unwrap_or(self.working.state.base.longest_keys)
     }
 
     /// See [`LongestKeys::count`].
@@ -58,12 +57,12 @@ impl Store {
         let mut longest = self.longest_keys();
         longest.count(key_bytes, change);
         self.sweep.longest_keys = Some(longest);
-        self.state.base.longest_keys = longest;
+        self.working.state.base.longest_keys = longest;
     }
 
     #[cold]
     pub(super) fn reserve_for_key(&mut self, key_bytes: u64) {
-        if let Some(pages) = &mut self.tree.reserve_mut().longest_key_pages {
+        if let Some(pages) = &mut self.working.tree.reserve_mut().longest_key_pages {
             *pages = record_span_pages(key_bytes).max(*pages);
         }
     }
@@ -84,14 +83,14 @@ impl Store {
             drop(found);
             self.sweep.longest_keys = Some(longest);
         }
-        self.tree.reserve_mut().longest_key_pages = Some(longest.pages);
+        self.working.tree.reserve_mut().longest_key_pages = Some(longest.pages);
         Ok(())
     }
 
     /// Whether the deletion of a stored key may need consecutive pages. Counting pages then proves no room.
     #[inline]
     pub fn reserves_for_long_keys(&self) -> bool {
-        self.tree.key_span_pages() > 0
+        self.working.tree.key_span_pages() > 0
     }
 
     /// The consecutive pages for the deletion of a key, in bytes. It is 0 if one page is enough.
@@ -102,7 +101,7 @@ impl Store {
 
     /// Whether the file holds the next checkpoint, and also the deletion of any one key.
     pub fn can_delete_any_key(&self) -> bool {
-        self.tree.can_delete_any_key()
+        self.working.tree.can_delete_any_key()
     }
 
     /// Whether a put of one key may use the reserve, because the store has no keys. The last deletions keep their space
@@ -110,45 +109,45 @@ impl Store {
     pub fn may_put_into_reserve(&self, bytes: u64) -> Result<bool, Error> {
         let all = KeyRange::all();
         Ok(bytes <= MAX_SHORT_KEY_BYTES as u64
-            && self.tree.can_put_and_delete_key()
+            && self.working.tree.can_put_and_delete_key()
             && self.contents().range(&all, 0).heads_only().try_next()?.is_none())
     }
 
     /// Lets an exclusive write that only deletes use the reserve, until [`Store::resume_reserve`].
     pub fn suspend_reserve(&mut self) {
-        self.tree.suspend_reserve();
+        self.working.tree.suspend_reserve();
     }
 
     /// Ends [`Store::suspend_reserve`].
     pub fn resume_reserve(&mut self) -> Result<(), Error> {
-        self.tree.keep_reserve();
-        self.tree.secure_reserve(0).map(drop)
+        self.working.tree.keep_reserve();
+        self.working.tree.secure_reserve(0).map(drop)
     }
 }
 
 impl Store {
     /// After opening: the file stays as short as [`Store::shrink_file`] has left it, until the first change.
     pub fn defer_reserve(&mut self) {
-        self.tree.defer_reserve();
-        self.tree.publish_deletion_room();
+        self.working.tree.defer_reserve();
+        self.working.tree.publish_deletion_room();
     }
 
     /// Call it before a change is accepted. If the reserve was deferred, the file grows now, or
     /// [`Store::room_on_full_disk`] shows that it cannot.
     pub fn restore_reserve(&mut self) -> Result<(), Error> {
-        self.tree.restore_reserve()
+        self.working.tree.restore_reserve()
     }
 
     /// While the file cannot grow: the bytes that writes may add without using the reserve. Only a store with
     /// [maintenance](crate::Schedules) has one.
     pub fn room_on_full_disk(&self) -> Option<u64> {
-        self.tree.room_on_full_disk()
+        self.working.tree.room_on_full_disk()
     }
 
     /// Whether the file holds `bytes` of further changes, and most of its reserve.
     #[inline]
     pub fn has_room_to_add(&self, bytes: u64) -> bool {
-        self.tree.has_room_to_add(pages(bytes))
+        self.working.tree.has_room_to_add(pages(bytes))
     }
 
     /// Like [`Store::has_room_to_add`], but may grow the file. A record of `longest_bytes` also gets consecutive pages,
@@ -159,49 +158,44 @@ impl Store {
         longest_bytes: u64,
         key_bytes: u64,
     ) -> Result<Room, Error> {
-        let before = self.tree.reserve_mut().longest_key_pages;
+        let before = self.working.tree.reserve_mut().longest_key_pages;
         self.reserve_for_key(key_bytes);
-        let room = self.tree.make_room_to_add(pages(bytes), pages(longest_bytes))?;
+        let room = self.working.tree.make_room_to_add(pages(bytes), pages(longest_bytes))?;
         if room != Room::Found {
-            self.tree.reserve_mut().longest_key_pages = before;
+            self.working.tree.reserve_mut().longest_key_pages = before;
         }
         Ok(room)
     }
 
     /// The bytes of the file that deletions may change, so that a checkpoint and a compaction still fit.
     pub fn room_to_delete(&self) -> u64 {
-        bytes(self.tree.pages_for_deletions())
+        bytes(self.working.tree.pages_for_deletions())
     }
 
     /// Whether [`Store::room_to_delete`] has `bytes`, and the reserve has consecutive pages for their records.
     pub fn has_room_to_delete(&self, bytes: u64) -> bool {
-        self.tree.has_room_to_delete(pages(bytes))
+        self.working.tree.has_room_to_delete(pages(bytes))
     }
 
     /// Grows the file until [`Store::room_to_delete`] has `bytes`, and prepares it for their records. `run_bytes` is the
     /// sum of their [`Store::deletion_span_bytes`].
     pub fn make_room_to_delete(&mut self, bytes: u64, run_bytes: u64) -> Result<Room, Error> {
-        self.tree.make_room_to_delete(pages(bytes), pages(run_bytes))
+        self.working.tree.make_room_to_delete(pages(bytes), pages(run_bytes))
     }
 
     /// The same for a single key, which may use more of the reserve.
     pub fn make_room_to_delete_key(&mut self, run_bytes: u64) -> Result<Room, Error> {
-        self.tree.make_room_to_delete_key(pages(run_bytes))
+        self.working.tree.make_room_to_delete_key(pages(run_bytes))
     }
 
     /// The bytes by which the file can grow, if its disk reports that.
     pub fn available_bytes(&self) -> Option<u64> {
-        self.tree.available_pages().map(bytes)
+        self.working.tree.available_pages().map(bytes)
     }
 
     /// The changes that need no room in the file yet, because its disk is far from full. This makes a system call.
     pub fn ample_bytes(&self) -> u64 {
-        bytes(self.tree.ample_pages())
-    }
-
-    /// For the extents that a compaction adds.
-    pub(super) fn extent_length(&self) -> Length {
-        if self.tree.is_short_of_spans() { Length::Short } else { Length::Normal }
+        bytes(self.working.tree.ample_pages())
     }
 }
 
@@ -254,7 +248,7 @@ mod tests {
         store.reserve_for_any_key();
         assert_eq!(store.longest_keys(), LongestKeys::new(3, 1));
         assert_eq!(change(&mut store, &[3; 10_000], false), (3, 0));
-        store.tree.keep_reserve();
+        store.working.tree.keep_reserve();
         store.reduce_reserve().unwrap();
         assert_eq!(store.longest_keys(), LongestKeys::new(2, 1));
     }

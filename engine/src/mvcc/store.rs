@@ -6,7 +6,7 @@ use base::mutants::fault;
 use base::threads::CoreCount;
 
 use super::append::{Appended, Appender};
-use super::base::Sweep;
+use super::base::{DirectLoad, Sweep};
 use super::checkpoint::WritePosition;
 use super::compression::{Compressor, Retained};
 use super::exclusive_write::ExclusiveWrite;
@@ -17,7 +17,7 @@ use super::read::records;
 use super::read::view::{Reader, View};
 use super::reporter::Reporter;
 use super::write::WriteState;
-use super::{Applied, Revision, StoreEvent, SystemBucket, Write};
+use super::{Applied, Revision, StoreEvent, SystemBucket, Working, Write};
 use crate::btree::{Options, Tree, Weight};
 use crate::error::Error;
 use crate::file::File;
@@ -61,17 +61,14 @@ pub struct HeldView {
 ///
 /// It has no log: a write is durable only after a [`Checkpoint`](super::Checkpoint) that contains it.
 pub struct Store {
-    // All jobs change these two. The fields of each other part are private to its module.
-    pub(crate) tree: Tree,
-    /// The counters of the working state, published or not.
-    pub(crate) state: State,
+    pub(crate) working: Working,
 
     pub(super) writes: WriteState,
     /// The write that lasts for several calls, if one is open.
     pub(super) exclusive: Option<ExclusiveWrite>,
+    pub(super) load: DirectLoad,
     /// An ordinary write has spilled since the last publish.
     pub(super) has_spills: bool,
-    pub(super) appender: Appender,
     pub(super) reporter: Reporter,
     pub(super) reader: Reader,
     /// The counters of the newest view. The writer has its own copy, so that it reads them without taking a view.
@@ -81,11 +78,8 @@ pub struct Store {
     pub(super) durable: WritePosition,
     pub(super) opened_revision: i64,
     pub(crate) sweep: Sweep,
-    pub(super) compressor: Compressor,
+    pub(crate) compressor: Compressor,
     pub(super) cores: CoreCount,
-
-    /// The values that were decompressed through [`Store::contents`] since the last write or publish.
-    retained: Retained,
 }
 
 impl Store {
@@ -122,12 +116,11 @@ impl Store {
 
         let reader = Reader::new(View::new(tree.publish(), state));
         let mut store = Store {
-            tree,
-            state,
+            working: Working { tree, state, appender: Appender::default(), retained: Retained::default() },
             writes: WriteState::default(),
             exclusive: None,
+            load: DirectLoad::default(),
             has_spills: false,
-            appender: Appender::default(),
             reporter: Reporter::default(),
             reader,
             published: state,
@@ -136,7 +129,6 @@ impl Store {
             sweep: Sweep::default(),
             compressor: Compressor::default(),
             cores: CoreCount::detected(),
-            retained: Retained::default(),
         };
         if needs_upgrade {
             store.upgrade()?;
@@ -152,12 +144,12 @@ impl Store {
 
     /// Changes [`Options::grow_bytes`].
     pub fn set_grow_bytes(&mut self, bytes: u64) {
-        self.tree.set_grow_bytes(bytes);
+        self.working.tree.set_grow_bytes(bytes);
     }
 
     /// Keeps the pages of the checkpoints that readers in other processes pin. Call it before the first write.
     pub fn share_with_readers(&mut self, locks: Arc<ReaderLocks>) -> Result<(), Error> {
-        self.tree.share_with_readers(locks)
+        self.working.tree.share_with_readers(locks)
     }
 
     /// Replaces this store with `other`. Existing [`Reader`]s of this store switch to the views of `other`, starting
@@ -167,10 +159,10 @@ impl Store {
     pub fn install(&mut self, other: Store) {
         other.assert_no_partial_write();
         let replaced = std::mem::replace(self, other);
-        self.tree.defragment_ignore_read_ahead_of(&replaced.tree);
+        self.working.tree.defragment_ignore_read_ahead_of(&replaced.working.tree);
         self.cores = replaced.cores;
         self.sweep.shape = replaced.sweep.shape;
-        self.inherit_compression(replaced.compressor);
+        self.compressor.inherit(&self.working, &mut self.sweep, replaced.compressor);
         // The readers of the replaced store hold clones of its handle, so that handle stays.
         let own_reader = std::mem::replace(&mut self.reader, replaced.reader);
         self.reader.publish(own_reader.view());
@@ -179,30 +171,24 @@ impl Store {
 
     /// The current revision, published or not; 1 in a new store.
     pub fn revision(&self) -> i64 {
-        self.state.revision
+        self.working.state.revision
     }
 
     /// The oldest revision that can be read; -1 when nothing was ever compacted.
     pub fn compact_revision(&self) -> i64 {
-        self.state.compact
+        self.working.state.compact
     }
 
     /// The store's contents, including finished writes that are not yet published.
     pub fn contents(&self) -> Contents<'_> {
-        self.contents_at(self.state.revision)
-    }
-
-    /// The working state, whose last change has this revision.
-    #[inline]
-    pub(super) fn contents_at(&self, revision: i64) -> Contents<'_> {
-        Contents::of_writer(&self.tree, revision, &self.state, &self.retained)
+        self.working.contents()
     }
 
     /// Begins a write: one applied request.
     #[inline]
     pub fn begin(&mut self) -> Write<'_> {
         self.assert_no_partial_write();
-        self.retained.clear();
+        self.working.retained.clear();
         Write::new(self)
     }
 
@@ -210,16 +196,16 @@ impl Store {
     pub fn publish(&mut self) {
         self.assert_no_partial_write();
         assert!(self.exclusive.is_none(), "an exclusive write is published only after its commit");
-        self.retained.clear();
+        self.working.retained.clear();
 
         // The counters enter the tree's view, so that a checkpoint of this view stores them with the matching data.
-        let state = self.state;
+        let state = self.working.state;
         fault!(Mutant::IndexStoredLate, let state = State { applied: self.durable_applied(), ..state });
-        self.tree.set_meta(state.encode());
-        self.published = self.state;
-        let txn = self.tree.publish();
-        self.reader.publish(View::new(txn, self.state));
-        self.tree.after_publish();
+        self.working.tree.set_meta(state.encode());
+        self.published = self.working.state;
+        let txn = self.working.tree.publish();
+        self.reader.publish(View::new(txn, self.working.state));
+        self.working.tree.after_publish();
         self.offer_base_heads(super::BaseHeads::default());
         if self.has_spills {
             self.end_spills();
@@ -229,70 +215,71 @@ impl Store {
     /// Sets a key of a system bucket.
     pub fn system_put(&mut self, bucket: SystemBucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.reporter.notify(StoreEvent::System(bucket, key, Some(value)));
-        self.tree.put(bucket.bucket(), key, value, Weight::Live)
+        self.working.tree.put(bucket.bucket(), key, value, Weight::Live)
     }
 
     /// Removes a key of a system bucket. Returns whether it existed.
     pub fn system_delete(&mut self, bucket: SystemBucket, key: &[u8]) -> Result<bool, Error> {
         self.reporter.notify(StoreEvent::System(bucket, key, None));
-        self.tree.delete(bucket.bucket(), key)
+        self.working.tree.delete(bucket.bucket(), key)
     }
 
     /// The value of a key in a system bucket, published or not.
     pub fn system_get(&self, bucket: SystemBucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
-        self.tree.get(bucket.bucket(), key)
+        self.working.tree.get(bucket.bucket(), key)
     }
 
     /// Sets the applied index, which becomes durable together with the applied changes.
     #[inline]
     pub fn set_applied(&mut self, applied: Applied) {
-        debug_assert!(applied >= self.state.applied, "the applied index never goes back");
-        self.state.applied = applied;
+        debug_assert!(applied >= self.working.state.applied, "the applied index never goes back");
+        self.working.state.applied = applied;
         self.reporter.notify(StoreEvent::Entry(applied));
     }
 
     /// How far the log has been applied.
     pub fn applied(&self) -> Applied {
-        self.state.applied
+        self.working.state.applied
     }
 
     /// Returns one slice of unused memory to the OS. Returns whether more remains.
     pub fn release_memory(&mut self) -> bool {
-        self.tree.release_memory()
+        self.working.tree.release_memory()
     }
 
     /// Like [`Store::release_memory`], for a store without changes.
     pub(crate) fn release_idle_memory(&mut self) -> bool {
         self.sweep.release_memory();
-        self.tree.release_idle_memory()
+        self.load.release_memory();
+        self.working.tree.release_idle_memory()
     }
 
     /// Bytes of pages in memory: the dirty pages, and older ones that views or a running checkpoint still pin.
     pub fn memory_bytes(&self) -> u64 {
-        self.tree.memory_bytes()
+        self.working.tree.memory_bytes()
     }
 
     /// The highest limit for dirty bytes that the reserved address space allows: a quarter of it. Deletions may take a
     /// second quarter and views a third. A change that finds no address space is fatal.
     pub fn max_dirty_bytes(&self) -> usize {
-        self.tree.arena_bytes() / 4
+        self.working.tree.arena_bytes() / 4
     }
 
     /// Follows a change of the process's memory: see [`OsFile::with_cache_checks`](crate::OsFile::with_cache_checks).
     pub fn set_process_memory(&self, bytes: u64) {
-        self.tree.set_process_memory(bytes);
+        self.working.tree.set_process_memory(bytes);
     }
 
     /// Whether the views of readers pin their whole share of the reserved address space.
     pub fn views_fill_address_space(&self) -> bool {
         let share = self.max_dirty_bytes() as u64;
-        self.memory_bytes() >= share && self.tree.reader_memory_bytes() >= share
+        self.memory_bytes() >= share && self.working.tree.reader_memory_bytes() >= share
     }
 
     /// The older views that readers still hold, oldest first. Their pages cannot be reused. The engine has no clock, so
     /// the caller measures a view's age by polling.
     pub fn held_views(&self) -> impl Iterator<Item = HeldView> {
-        self.tree.held_views().map(|(number, meta)| {
+        self.working.tree.held_views().map(|(number, meta)| {
             let state = State::decode(meta).expect("published states are valid");
             HeldView { number, revision: state.revision }
         })
@@ -300,42 +287,42 @@ impl Store {
 
     /// Bytes of memory and file that are pinned only by older views.
     pub fn held_bytes(&self) -> u64 {
-        self.tree.held_bytes()
+        self.working.tree.held_bytes()
     }
 
     /// Marks the oldest views as expired, until the others pin at most `max_bytes` of memory, and no more of the file
     /// than is free on its disk. An expired view stays valid, but a reader that waits for a client should drop it.
     pub fn expire_views(&self, max_bytes: u64) {
-        self.tree.expire_views(max_bytes);
+        self.working.tree.expire_views(max_bytes);
     }
 
     /// Makes the reads of all views verify each page again before they use it. [Maintenance](crate::Schedules) calls
     /// this periodically.
     pub fn expire_verifications(&self) {
-        self.tree.expire_verifications();
+        self.working.tree.expire_verifications();
     }
 
     /// Fails if any thread has found a corrupt page in this store or one of its views.
     pub fn check_corruption(&self) -> Result<(), Error> {
-        self.tree.check_corruption()
+        self.working.tree.check_corruption()
     }
 
     /// The result of opening the file.
     pub fn open_info(&self) -> OpenInfo<'_> {
-        OpenInfo { generation: self.tree.generation(), fell_back: self.tree.other_meta() }
+        OpenInfo { generation: self.working.tree.generation(), fell_back: self.working.tree.other_meta() }
     }
 
     /// How large the store is. Cheap.
     pub fn sizes(&self) -> Sizes {
-        let file_bytes = self.tree.file_bytes();
-        let in_use_bytes = self.tree.in_use_bytes().min(file_bytes);
-        let live_bytes = in_use_bytes.saturating_sub(self.state.dropped_bytes);
+        let file_bytes = self.working.tree.file_bytes();
+        let in_use_bytes = self.working.tree.in_use_bytes().min(file_bytes);
+        let live_bytes = in_use_bytes.saturating_sub(self.working.state.dropped_bytes);
         Sizes { file_bytes, in_use_bytes, live_bytes, unswept_bytes: self.unswept_bytes() }
     }
 
     /// Whether the newest view has every change.
     pub(crate) fn is_published(&self) -> bool {
-        self.state == self.published && self.tree.is_published()
+        self.working.state == self.published && self.working.tree.is_published()
     }
 }
 

@@ -124,7 +124,7 @@ impl<'s> Write<'s> {
     /// The revision before this write.
     #[inline]
     pub fn start_revision(&self) -> i64 {
-        self.store.state.revision
+        self.store.working.state.revision
     }
 
     /// The start revision, or one more as soon as something has changed.
@@ -135,7 +135,7 @@ impl<'s> Write<'s> {
 
     /// The store's contents, this write's own changes included.
     pub fn view_current(&self) -> Contents<'_> {
-        self.store.contents_at(self.current_revision())
+        self.store.working.contents_at(self.current_revision())
     }
 
     /// Sets a key, attaches it to `lease` (0 for none) and returns its new head. Fails without a change if key and
@@ -148,7 +148,7 @@ impl<'s> Write<'s> {
     /// Like [`Write::put`], without a second search if nothing has changed since the key was found.
     pub fn put_found(&mut self, found: FoundKey<'_>, value: &[u8], lease: i64) -> Result<Head, Error> {
         let FoundKey { key, previous, descent } = found;
-        if !self.store.tree.is_current(&descent) || key.len() + value.len() > MAX_PUT_BYTES {
+        if !self.store.working.tree.is_current(&descent) || key.len() + value.len() > MAX_PUT_BYTES {
             // The ordinary put searches again, or returns the error for the size.
             return self.put(key, value, lease);
         }
@@ -182,7 +182,7 @@ impl<'s> Write<'s> {
 
         // `descent` has the key's place in its leaf. The new head is stored through it, without a second search.
         let tree_key = self.tree_key(key)?;
-        let (encoded, descent) = self.store.tree.find_for_put(schema::KEYS, &tree_key)?;
+        let (encoded, descent) = self.store.working.tree.find_for_put(schema::KEYS, &tree_key)?;
         let stored = decode_found_head(&tree_key, encoded)?;
         let previous = self.store.previous(key, stored, may_be_blind)?;
 
@@ -239,7 +239,7 @@ impl<'s> Write<'s> {
         let revision = self.current_revision();
         // With a count above 0, `drop` would treat the write as abandoned.
         self.change_count = 0;
-        self.store.state.revision = revision;
+        self.store.working.state.revision = revision;
         Ok(FinishedWrite { revision, changes: std::mem::take(&mut self.changes) })
     }
 
@@ -250,7 +250,7 @@ impl<'s> Write<'s> {
             "a store that defers its changes would report these too"
         );
         self.change_count = 0;
-        self.store.state.revision = revision;
+        self.store.working.state.revision = revision;
     }
 
     /// Continues a write that [`Write::suspend`] has ended after this many changes.
@@ -266,7 +266,7 @@ impl<'s> Write<'s> {
 
     /// Marks the start of a change of several tree entries. Fails without marking if the tree is poisoned.
     pub(super) fn begin_change(&mut self) -> Result<(), Error> {
-        self.store.tree.check_usable()?;
+        self.store.working.tree.check_usable()?;
         self.has_partial_change = true;
         Ok(())
     }
@@ -288,7 +288,7 @@ impl<'s> Write<'s> {
         key: &[u8],
         tree_key: &'k [u8],
     ) -> Result<(Previous, Descent<'k>), Error> {
-        let (encoded, descent) = self.store.tree.find_for_delete(schema::KEYS, tree_key)?;
+        let (encoded, descent) = self.store.working.tree.find_for_delete(schema::KEYS, tree_key)?;
         let stored = decode_found_head(tree_key, encoded)?;
         Ok((self.store.previous(key, stored, false)?, descent))
     }
@@ -318,14 +318,14 @@ impl<'s> Write<'s> {
         let mut record = NewRecord::new(&links, &head, key, value);
         if previous.link.is_blind {
             record.mark_as_blind();
-            store.state.base.last_blind_put = revision.main;
+            store.working.state.base.last_blind_put = revision.main;
             if store.exclusive.is_none() {
                 store.reporter.note_inexact_change();
             }
         }
         next.location = store.append_record(revision, &record)?;
         store.compressor.note_record(revision, value);
-        let base = &mut store.state.base;
+        let base = &mut store.working.state.base;
         if base.history_from == 0
             && let Some(stored) = stored
         {
@@ -334,20 +334,20 @@ impl<'s> Write<'s> {
         if is_long(key) {
             let existed = previous.head.is_some() || previous.link.is_blind;
             store.count_long_key(key.len() as u64, i64::from(!is_deletion) - i64::from(existed));
-            let base = &mut store.state.base;
+            let base = &mut store.working.state.base;
             let bytes_of =
                 |of: &StoredHead| copied_key_bytes(key, of.deleted, of.head.lease, of.location.len);
             base.copied_key_bytes = base
                 .copied_key_bytes
                 .saturating_add(bytes_of(&next))
                 .saturating_sub(stored.as_ref().map_or(0, bytes_of));
-            store.tree.reserve_mut().copied_key_bytes = base.copied_key_bytes;
+            store.working.tree.reserve_mut().copied_key_bytes = base.copied_key_bytes;
         }
 
         next.link = previous.link;
         store.writes.scratch.clear();
         next.encode(&mut store.writes.scratch);
-        store.tree.put_at(descent, &store.writes.scratch, next.weight())?;
+        store.working.tree.put_at(descent, &store.writes.scratch, next.weight())?;
 
         // An exclusive write reports no changes.
         if store.exclusive.is_none() {
@@ -368,7 +368,7 @@ impl<'s> Write<'s> {
             return Ok(());
         }
         let (bucket, entry) = lease_entry(&mut self.store.writes.scratch, key, head);
-        self.store.tree.put(bucket, entry, b"", Weight::Live)
+        self.store.working.tree.put(bucket, entry, b"", Weight::Live)
     }
 
     /// Removes `key` from the keys of the lease of `head`, if it has one.
@@ -377,7 +377,7 @@ impl<'s> Write<'s> {
             return Ok(());
         }
         let (bucket, entry) = lease_entry(&mut self.store.writes.scratch, key, head);
-        self.store.tree.delete(bucket, entry)?;
+        self.store.working.tree.delete(bucket, entry)?;
 
         let WriteState { recorded_leases, detached_leases, .. } = &mut self.store.writes;
         if recorded_leases.as_ref().is_some_and(|leases| leases.contains(&head.lease)) {
@@ -428,7 +428,7 @@ impl Store {
         if is_long(key) {
             return Ok(None);
         }
-        let (encoded, descent) = self.tree.find(schema::KEYS, key)?;
+        let (encoded, descent) = self.working.tree.find(schema::KEYS, key)?;
         let stored = decode_found_head(key, encoded)?;
         Ok(Some(FoundKey { key, previous: self.previous(key, stored, false)?, descent }))
     }
@@ -443,7 +443,7 @@ impl Store {
     ) -> Result<Previous, Error> {
         let link = stored.as_ref().map_or(BaseLink::default(), |stored| stored.link);
         let mut previous = Previous { head: existing(&stored), stored, link };
-        let has_entries = self.state.base.data_bytes > 0;
+        let has_entries = self.working.state.base.data_bytes > 0;
         if (link.is_blind && !may_be_blind) || (previous.stored.is_none() && has_entries) {
             self.look_into_base(key, &mut previous, may_be_blind)?;
         }
@@ -452,7 +452,7 @@ impl Store {
 
     /// For a key without a head, or with a blind one.
     fn look_into_base(&self, key: &[u8], previous: &mut Previous, may_be_blind: bool) -> Result<(), Error> {
-        if may_be_blind && self.allows_blind_put(key)? {
+        if may_be_blind && self.working.allows_blind_put(key)? {
             previous.link.is_blind = true;
             return Ok(());
         }
@@ -464,7 +464,7 @@ impl Store {
                 (Some(exact.head), is_in_base)
             }
             None => {
-                let prepared = self.sweep.base_heads.get(key, &self.state.base);
+                let prepared = self.sweep.base_heads.get(key, &self.working.state.base);
                 let head = match prepared.filter(|_| previous.stored.is_none()) {
                     Some(head) => head,
                     None => contents.base_state(key, Numbers::Exact)?.map(|found| found.head),
@@ -581,7 +581,7 @@ mod tests {
         let mut store = open();
         store.begin().delete(b"none").unwrap();
         assert!(!store.writes.abandoned, "no change was started");
-        store.tree.poison();
+        store.working.tree.poison();
         assert!(matches!(store.begin().put(b"k", b"w", 5), Err(Error::Poisoned)));
         assert!(!store.writes.abandoned, "a poisoned store rejects the change before it starts");
     }

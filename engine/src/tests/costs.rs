@@ -103,7 +103,7 @@ fn neighboring_changes_share_a_descent() {
         write.finish().unwrap();
     });
     let removals = descents(|| {
-        (0..COUNT).for_each(|number| assert!(store.tree.delete(schema::KEYS, &key(number)).unwrap()));
+        (0..COUNT).for_each(|number| assert!(store.working.tree.delete(schema::KEYS, &key(number)).unwrap()));
     });
     let counts = [inserts, deletions, removals];
     assert!(counts.iter().all(|count| *count < COUNT / 10), "{counts:?}");

@@ -263,7 +263,7 @@ impl Script {
         self.store.set_applied(Applied { index: u64::MAX, term: 1 });
         self.store.checkpoint_now().unwrap();
         assert_eq!(self.store.memory_bytes(), 0);
-        assert_eq!(self.store.tree.retired_pages(), 0);
+        assert_eq!(self.store.working.tree.retired_pages(), 0);
         self.check_file();
     }
 }
@@ -402,19 +402,19 @@ fn replaced_spilled_pages_are_reused_also_beside_an_old_view_of_the_write() {
     rewrite_keys(&mut store);
     let old = store.exclusive_view().unwrap();
     rewrite_keys(&mut store);
-    let pinned = store.tree.retired_pages();
+    let pinned = store.working.tree.retired_pages();
     assert!(pinned > 10, "{pinned}");
 
     for _ in 0..5 {
         drop(store.exclusive_view().unwrap());
         rewrite_keys(&mut store);
         assert_eq!(store.memory_bytes(), 0);
-        assert_eq!(store.tree.retired_pages(), pinned);
+        assert_eq!(store.working.tree.retired_pages(), pinned);
     }
     assert_eq!(old.count(&KeyRange::all(), 0).unwrap(), 2000);
     drop(old);
     rewrite_keys(&mut store);
-    assert_eq!(store.tree.retired_pages(), 0);
+    assert_eq!(store.working.tree.retired_pages(), 0);
 }
 
 #[test]

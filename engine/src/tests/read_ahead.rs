@@ -154,5 +154,5 @@ fn a_slice_waits_for_read_ahead() {
         assert_ne!(run.store.defragment_slice(20).unwrap(), Defragment::Done);
     }
     run.store.finish_read_ahead(stale);
-    assert!(run.store.tree.defragment_awaits_read_ahead());
+    assert!(run.store.working.tree.defragment_awaits_read_ahead());
 }

@@ -70,7 +70,7 @@ impl Schedules {
     /// The next step of the sweep, if one is due and fewer than `max_steps` are running. Call it until it has none.
     pub fn begin_sweep(&mut self, store: &mut Store, max_steps: usize) -> Result<Option<SweepStep>, Error> {
         // On a small disk, new runs would take the space without which a backup must end. But no write waits for a backup.
-        if store.tree.is_space_kept_for_view() && !self.is_sweep_behind(store) {
+        if store.working.tree.is_space_kept_for_view() && !self.is_sweep_behind(store) {
             return Ok(None);
         }
         let is_for_erasure = self.defragmenter.awaits_sweep() && !store.sweep.is_erasure_paused;
@@ -78,7 +78,7 @@ impl Schedules {
         let is_awaited = self.is_compaction_awaited
             || self.is_full_speed
             || is_for_erasure
-            || !store.tree.disk_state().can_grow();
+            || !store.working.tree.disk_state().can_grow();
         // A defragmentation needs the lent pages back, and a client does not wait for a pause in the writes.
         if self.defragmenter.needs_lent_pages() {
             store.lend_pages(0)?;
@@ -88,7 +88,7 @@ impl Schedules {
         let blanked_to = store.sweep.shortage.blanked_to;
         let step = self.sweep.begin(store, is_awaited, max_steps)?;
         if is_for_erasure && step.is_some() {
-            store.count_erasure_step();
+            store.sweep.count_erasure_step();
         }
         // The search for hidden values continues in the next step of maintenance.
         if store.sweep.shortage.blanked_to != blanked_to {
@@ -120,8 +120,8 @@ impl Schedules {
         if write.is_some() {
             self.record(Progress::Some);
         }
-        self.is_erasing = store.tree.has_unerased_pages();
-        store.tree.request_growth();
+        self.is_erasing = store.working.tree.has_unerased_pages();
+        store.working.tree.request_growth();
         // Pages count twice during a swap.
         if !self.is_swapping {
             disk_space::keep_reserve(store, write.is_some() && self.growth.is_running())?;
@@ -183,7 +183,7 @@ impl Schedules {
         let mut backlog = store.checkpoint_backlog();
         // The next slices would change the leaves that a checkpoint has just written. A full disk needs it anyway.
         let has_slices_left = store.compaction_pending() || self.defragmenter.is_running();
-        let waits_for_slices = has_slices_left && store.tree.disk_state().can_grow();
+        let waits_for_slices = has_slices_left && store.working.tree.disk_state().can_grow();
         if waits_for_slices && self.is_full_speed {
             backlog.entries = 0;
         }
@@ -217,7 +217,7 @@ impl Schedules {
         let is_moving = self.wants_to_defragment(store, now);
         let moves = if is_moving { Moves::Waiting } else { Moves::Idle };
         let are_extents_due = self.checkpoints.extents_are_due(backlog, moves)
-            || (store.is_compression_due() && self.checkpoints.had_space());
+            || (store.compressor.is_due(&store.working, &store.sweep) && self.checkpoints.had_space());
         let wanted_bytes =
             if self.is_full_speed { max_early_write_bytes() } else { self.checkpoints.new_extent_bytes };
         let bytes = wanted_bytes.clamp(EARLY_WRITE_BYTES.get(), max_early_write_bytes());
@@ -237,7 +237,7 @@ impl Schedules {
         if let Some(write) = self.growth.begin(store, now, is_defragmenting) {
             return Some(write);
         }
-        store.tree.begin_zeroing().map(Box::new).map(BackgroundWrite::Zeroing)
+        store.working.tree.begin_zeroing().map(Box::new).map(BackgroundWrite::Zeroing)
     }
 
     /// Starts a checkpoint regardless of the schedule, if there is anything to write. For callers outside the step
@@ -282,7 +282,7 @@ impl Schedules {
         // This is set if the write only grew the file.
         let state_before_growth = self.growth.end();
         // A growth, and a write that ran out of space, have not returned their pages with the result.
-        store.tree.take_back_borrowed();
+        store.working.tree.take_back_borrowed();
         match written {
             Ok(BackgroundWriteDone::Checkpoint(done)) => {
                 store.swap_begin(*done);
@@ -294,7 +294,7 @@ impl Schedules {
                 Ok(WriteOutcome::Extents)
             }
             Ok(BackgroundWriteDone::Zeroed(done)) => {
-                store.tree.end_zeroing(*done);
+                store.working.tree.end_zeroing(*done);
                 Ok(WriteOutcome::Extents)
             }
             Ok(BackgroundWriteDone::Grown) => {

@@ -61,9 +61,9 @@ impl Schedules {
 
         let mut done = Slices { defragmenting: self.defragmenter.poll(store, now), ..Slices::default() };
         self.defragmenter.pace_erasure(store, now);
-        store.tree.set_prefers_short_file(self.defragmenter.is_shrinking());
+        store.working.tree.set_prefers_short_file(self.defragmenter.is_shrinking());
         self.sweep.observe(store, now)?;
-        store.reserve_for_fold()?;
+        store.sweep.reserve_for_fold(&mut store.working)?;
         store.sweep.shortage.is_overfull = self.checkpoints.is_out_of_space();
         let awaits_checkpoint = disk_space::is_filling_up(store) && !self.checkpoints.is_out_of_space();
         if !holds_compaction && !awaits_checkpoint {
@@ -76,8 +76,8 @@ impl Schedules {
             self.run_each_kind(store, now, budget, clock, &mut done)?;
         }
         if self.is_erasing {
-            done.again |= store.tree.reclaim_pages();
-            self.defragmenter.was_incomplete |= store.tree.zeroing_lacked_space();
+            done.again |= store.working.tree.reclaim_pages();
+            self.defragmenter.was_incomplete |= store.working.tree.zeroing_lacked_space();
         }
 
         if done.again {
@@ -98,13 +98,13 @@ impl Schedules {
         if !store.compaction_pending() {
             return Ok(());
         }
-        let before = store.state;
+        let before = store.working.state;
         done.again |= store.remove_swept_extents(REMOVED_EXTENTS.get())?;
         // No step of the sweep begins before the compaction is published.
         if !store.is_published() {
             store.publish();
         }
-        if store.state != before {
+        if store.working.state != before {
             self.record(Progress::Some);
             self.checkpoints.retry_now(now);
             done.compacted = Some(clock().saturating_duration_since(now));
@@ -161,7 +161,7 @@ impl Schedules {
         // On a small disk, copies would take the space without which a backup must end.
         !self.is_swapping
             && self.checkpoints.may_defragment(store.checkpoint_backlog())
-            && !store.tree.is_space_kept_for_view()
+            && !store.working.tree.is_space_kept_for_view()
     }
 
     /// Runs one slice. Returns whether more work of this kind is ready.
@@ -202,7 +202,7 @@ impl Schedules {
         if !more {
             self.is_swapping = false;
             self.has_memory_to_release = true;
-            store.resume_compression();
+            store.compressor.resume();
             self.growth.checkpoint_completed();
             self.defragmenter.checkpoint_completed();
         }

@@ -224,13 +224,13 @@ fn at_full_speed_a_compaction_is_not_interrupted_by_a_checkpoint_or_a_defragment
     fixture.put_all(0..1);
     fixture.schedules.is_full_speed = true;
     fixture.schedules.defragmenter.request(Goal::Erase);
-    let generation = fixture.store.tree.generation();
+    let generation = fixture.store.working.tree.generation();
     fixture.until("the compaction ends", |output, store| {
         let has_defragmented = output.slices.timed.iter().any(|slice| slice.work == SliceKind::Defragment);
         assert!(!has_defragmented || !store.compaction_pending());
         !store.compaction_pending()
     });
-    assert_eq!(fixture.store.tree.generation(), generation);
+    assert_eq!(fixture.store.working.tree.generation(), generation);
     fixture.until("the defragmentation ends", |output, _| output.slices.defragmented.is_some());
 }
 
@@ -258,11 +258,11 @@ fn at_full_speed_a_checkpoint_starts_when_it_frees_much() {
 #[test]
 fn the_steps_of_a_sweep_cause_one_checkpoint_after_their_end() {
     let mut fixture = compacting(CheckpointPolicy::default().spacing / 10);
-    let generation = fixture.store.tree.generation();
+    let generation = fixture.store.working.tree.generation();
     let began = fixture.now;
     fixture.until("the compaction ends", |_, store| !store.compaction_pending());
     assert!(fixture.now - began > CheckpointPolicy::default().spacing, "{:?}", fixture.now - began);
-    assert_eq!(fixture.store.tree.generation(), generation);
+    assert_eq!(fixture.store.working.tree.generation(), generation);
     fixture.until("a checkpoint", |_, store| store.is_checkpointed());
 }
 
@@ -336,7 +336,7 @@ fn a_defragmentation_that_shrinks_erases_only_if_another_request_needs_that() {
                 .slices
                 .defragmented;
             assert!(report.is_some_and(|it| it.after.file_bytes < it.before.file_bytes / 2), "{report:?}");
-            assert_eq!(fixture.store.tree.has_begun_erasure(), erases);
+            assert_eq!(fixture.store.working.tree.has_begun_erasure(), erases);
         }
     }
 }
@@ -428,7 +428,7 @@ fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
     assert!(schedules.begin_read(store).is_none());
     schedules.begin_memory_read(store).unwrap().read(&store.reader().view(), READ_AHEAD_BYTES).unwrap();
     assert!(schedules.begin_memory_read(store).is_none(), "one at a time");
-    let ranges: Vec<_> = std::iter::from_fn(|| store.tree.slots_to_populate()).take(100).collect();
+    let ranges: Vec<_> = std::iter::from_fn(|| store.working.tree.slots_to_populate()).take(100).collect();
     assert!(ranges.is_sorted_by(|one, next| one.first + one.pages <= next.first), "{ranges:?}");
     assert!((1024..3072).contains(&ranges.iter().map(|range| range.pages).sum::<u32>()), "{ranges:?}");
     let view = store.reader().view();
@@ -438,7 +438,7 @@ fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
 
     fixture.until("nothing is left in memory", |_, store| store.memory_bytes() < 1 << 20);
     while fixture.store.release_memory() {}
-    assert_eq!(fixture.store.tree.slots_to_populate(), None);
+    assert_eq!(fixture.store.working.tree.slots_to_populate(), None);
 }
 
 #[test]
@@ -512,6 +512,6 @@ mod long {
 fn an_idle_store_keeps_little_memory_for_later_changes() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(1));
     fixture.until_idle();
-    let slots = fixture.store.tree.resident_free_slots();
+    let slots = fixture.store.working.tree.resident_free_slots();
     assert!(slots <= 64 && fixture.store.memory_bytes() == 0, "{slots} slots");
 }

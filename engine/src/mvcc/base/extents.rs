@@ -5,13 +5,14 @@
 use base::mutants::fault;
 use base::thresholds::crossed;
 
+use super::Sweep;
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::limits::EXTENT_MAX_BYTES;
-use crate::mvcc::compression::Usage;
+use crate::mvcc::compression::{Compressor, Usage};
 use crate::mvcc::layout::extent::{AS_APPENDED, EXTENT_HEADER_BYTES, ExtentBuilder, Length, REPACKED};
 use crate::mvcc::read::records::{self, record_in, revision_of};
-use crate::mvcc::{Contents, Revision, Store};
+use crate::mvcc::{Contents, Revision, Working};
 use crate::schema;
 use crate::thresholds::{RECENT_RECORDS, REMOVED_EXTENTS};
 
@@ -93,38 +94,50 @@ impl Contents<'_> {
     }
 }
 
-impl Store {
+impl Sweep {
     /// Deletes up to `max_extents` extents that every partition has passed. Returns whether more can be deleted now.
-    pub(crate) fn remove_swept_extents(&mut self, max_extents: usize) -> Result<bool, Error> {
-        if !self.compaction_pending() {
+    pub(super) fn remove_swept_extents(
+        &mut self,
+        working: &mut Working,
+        compressor: &mut Compressor,
+        max_extents: usize,
+    ) -> Result<bool, Error> {
+        if !working.compaction_pending() {
             return Ok(false);
         }
-        let swept = self.oldest_swept()?;
-        if self.pass_recent_records(swept)? {
+        let swept = self.oldest_swept(working)?;
+        if working.pass_recent_records(swept)? {
             return Ok(true);
         }
         // An extent with later records is copied without the others, but only at the end of the sweep.
-        let is_finishing = swept >= self.state.base.limit();
+        let is_finishing = swept >= working.state.base.limit();
 
         for _ in 0..max_extents {
-            let floor = self.state.base.floor;
+            let floor = working.state.base.floor;
             if floor >= swept {
                 return Ok(false);
             }
-            let Some((first, end)) = self.extent_from(floor)?.filter(|(first, _)| *first < swept) else {
-                self.state.base.floor = swept;
+            let Some((first, end)) = working.extent_from(floor)?.filter(|(first, _)| *first < swept) else {
+                working.state.base.floor = swept;
                 return Ok(false);
             };
             if end > swept && !is_finishing {
                 return Ok(false);
             }
-            self.prune_extent(first, end, swept)?;
-            self.state.base.floor = end.min(swept);
+            working.prune_extent(compressor, first, end, swept)?;
+            working.state.base.floor = end.min(swept);
         }
-        if self.state.base.floor < swept {
-            crossed!(REMOVED_EXTENTS, self.state.base.floor = swept);
+        if working.state.base.floor < swept {
+            crossed!(REMOVED_EXTENTS, working.state.base.floor = swept);
         }
-        Ok(self.state.base.floor < swept)
+        Ok(working.state.base.floor < swept)
+    }
+}
+
+impl Working {
+    /// For the extents that a compaction adds.
+    fn extent_length(&self) -> Length {
+        if self.tree.is_short_of_spans() { Length::Short } else { Length::Normal }
     }
 
     /// The first extent that can have records from `from` on, and a revision above its records.
@@ -149,7 +162,13 @@ impl Store {
     }
 
     /// Removes the records below `below` from the extent `first`, unless they are kept.
-    fn prune_extent(&mut self, first: Revision, end: Revision, below: Revision) -> Result<(), Error> {
+    fn prune_extent(
+        &mut self,
+        compressor: &mut Compressor,
+        first: Revision,
+        end: Revision,
+        below: Revision,
+    ) -> Result<(), Error> {
         if self.appender.open_extent() == Some(first) {
             self.close_tail_or_poison()?;
         }
@@ -162,7 +181,7 @@ impl Store {
             self.tree.evict_later(found.value());
         }
 
-        self.compressor.extent_changed(first);
+        compressor.extent_changed(first);
         self.tree.delete(schema::REVISIONS, &first.to_key())?;
         if let Some(dropped) = dropped {
             self.state.update_dropped_bytes(first, dropped.bytes, 0)?;
@@ -176,7 +195,7 @@ impl Store {
         }
         self.state.history_bytes = self.state.history_bytes.saturating_sub(pruning.data_bytes);
         self.state.saved_bytes = self.state.saved_bytes.saturating_sub(pruning.saved_bytes);
-        self.update_references(&pruning.dictionaries)
+        compressor.update_references(self, &pruning.dictionaries)
     }
 
     /// Stops counting some records up to the compact revision as recent. Returns whether any below `swept` still count.
@@ -205,6 +224,7 @@ impl Store {
     /// Lists the records that new runs refer to, and removes those that only the replaced runs needed.
     pub(super) fn update_kept_records(
         &mut self,
+        compressor: &mut Compressor,
         before: &mut [Revision],
         after: &mut [Revision],
     ) -> Result<(), Error> {
@@ -220,7 +240,7 @@ impl Store {
                 && let Some((first, end)) =
                     self.extent_from(*revision)?.filter(|(first, _)| first <= revision)
             {
-                self.prune_extent(first, end, floor)?;
+                self.prune_extent(compressor, first, end, floor)?;
             }
         }
         Ok(())

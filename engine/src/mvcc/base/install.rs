@@ -3,18 +3,19 @@
 use base::mutants::fault;
 use base::thresholds::crossed;
 
-use super::SweepPurpose;
 use super::invariants::assert_replaces_partitions;
 use super::partition::RunInfo;
 use super::room::copied_key_bytes;
 use super::run::{index_key, part_key};
 use super::step::{ChangedKeys, Output, Plan, Swept};
+use super::{Sweep, SweepPurpose};
 use crate::btree::{Cursor, Weight};
 use crate::error::Error;
+use crate::mvcc::compression::Compressor;
 use crate::mvcc::inconsistencies::malformed_head;
 use crate::mvcc::layout::head::Newest;
 use crate::mvcc::read::contents::decode_head;
-use crate::mvcc::{Revision, Store};
+use crate::mvcc::{Revision, Working};
 use crate::schema;
 use crate::thresholds::JOIN_DIVISOR;
 
@@ -29,108 +30,132 @@ pub(in crate::mvcc) enum Recoded {
     LacksRoom,
 }
 
-impl Store {
-    /// Stores the result of a step, unless its partitions have changed since it began, or a full disk has no room for it.
-    /// Returns the bytes of the records that it has moved. Publish afterwards.
-    pub fn end_sweep(&mut self, swept: Swept) -> Result<u64, Error> {
-        self.assert_no_partial_write();
+impl Sweep {
+    /// See [`Store::end_sweep`](crate::Store::end_sweep).
+    pub(super) fn finish_step(
+        &mut self,
+        working: &mut Working,
+        compressor: &mut Compressor,
+        swept: Swept,
+    ) -> Result<u64, Error> {
         let Swept { plan, result } = swept;
-        if !self.tree.is_owner_of(&plan.writer) {
+        if !working.tree.is_owner_of(&plan.writer) {
             return Ok(0);
         }
-        if plan.round == self.sweep.round {
-            self.sweep.end_step(&plan);
+        if plan.round == self.round {
+            self.end_step(&plan);
         }
         let output = result?;
-        let is_valid =
-            self.is_current(&plan)? && self.contents().has_dictionaries_of(&output.dictionaries)?;
-        if !is_valid || !self.admit_step(&plan, &output)? {
+        let is_valid = self.is_current(working, &plan)?
+            && working.contents().has_dictionaries_of(&output.dictionaries)?;
+        if !is_valid || !self.admit_step(working, compressor, &plan, &output)? {
             return Ok(0);
         }
-        self.install_step(&plan, output)
+        self.install_step(working, compressor, &plan, output)
     }
 
-    /// Like [`Store::end_sweep`] for a step of [`Store::begin_recoding`]. `store_dictionary` is called before it changes
-    /// anything.
+    /// Like [`Sweep::finish_step`] for a step of [`Sweep::begin_recoding`]. `store_dictionary` is called before it
+    /// changes anything.
     pub(in crate::mvcc) fn end_recoding(
         &mut self,
+        working: &mut Working,
+        compressor: &mut Compressor,
         Swept { plan, result }: Swept,
-        store_dictionary: impl FnOnce(&mut Store) -> Result<(), Error>,
+        store_dictionary: impl FnOnce(&mut Working) -> Result<(), Error>,
     ) -> Result<Recoded, Error> {
         let output = result?;
         if output.replaced_runs.is_empty() {
             return Ok(Recoded::Unchanged);
         }
-        if !self.is_current(&plan)? {
+        if !self.is_current(working, &plan)? {
             return Ok(Recoded::Stale);
         }
-        if !self.admit_step(&plan, &output)? {
+        if !self.admit_step(working, compressor, &plan, &output)? {
             return Ok(Recoded::LacksRoom);
         }
-        store_dictionary(self)?;
-        self.install_step(&plan, output)?;
+        store_dictionary(working)?;
+        self.install_step(working, compressor, &plan, output)?;
         Ok(Recoded::Installed)
     }
 
-    fn is_current(&self, plan: &Plan) -> Result<bool, Error> {
+    fn is_current(&self, working: &Working, plan: &Plan) -> Result<bool, Error> {
         for bytes in &plan.partitions {
-            if self.contents().partition_of(Plan::decode(bytes).start)?.bytes != &bytes[..] {
+            if working.contents().partition_of(Plan::decode(bytes).start)?.bytes != &bytes[..] {
                 return Ok(false);
             }
         }
-        Ok(plan.round == self.sweep.round)
+        Ok(plan.round == self.round)
     }
 
     /// The partitions of `plan` are those of the working state.
-    pub(super) fn install_step(&mut self, plan: &Plan, output: Output) -> Result<u64, Error> {
-        self.tree.check_usable()?;
+    pub(super) fn install_step(
+        &mut self,
+        working: &mut Working,
+        compressor: &mut Compressor,
+        plan: &Plan,
+        output: Output,
+    ) -> Result<u64, Error> {
+        working.tree.check_usable()?;
         assert_replaces_partitions(plan, &output);
         let moved_bytes = output.moved_bytes;
         // The layers would not fit each other after a failure in between.
-        self.change_layers(plan, output).inspect_err(|_| self.tree.poison())?;
-        self.reserve_for_fold()?;
+        self.change_layers(working, compressor, plan, output).inspect_err(|_| working.tree.poison())?;
+        self.reserve_for_fold(working)?;
         Ok(moved_bytes)
     }
 
-    fn change_layers(&mut self, plan: &Plan, mut output: Output) -> Result<(), Error> {
+    fn change_layers(
+        &mut self,
+        working: &mut Working,
+        compressor: &mut Compressor,
+        plan: &Plan,
+        mut output: Output,
+    ) -> Result<(), Error> {
         let (start, end) = plan.bounds();
         if plan.partitions.iter().any(|bytes| Plan::decode(bytes).swept < plan.swept) {
-            self.remove_swept_heads(start, output.cut.as_deref().or(end), plan.swept, &output.changed_keys)?;
+            working.remove_swept_heads(
+                start,
+                output.cut.as_deref().or(end),
+                plan.swept,
+                &output.changed_keys,
+            )?;
         }
         for run in &output.replaced_runs {
-            self.remove_run(run)?;
+            working.remove_run(run)?;
         }
         for (index, bytes) in plan.partitions.iter().enumerate() {
             let old = Plan::decode(bytes);
-            self.sweep.forget_partition(&old);
+            self.forget_partition(&old);
             // The first new partition replaces the first old one.
             if index > 0 {
                 crossed!(JOIN_DIVISOR, continue);
-                self.delete_partition(old.start)?;
+                working.delete_partition(old.start)?;
             }
         }
 
         for (mut partition, run) in output.partitions {
             if let Some(run) = run {
-                let base = &mut self.state.base;
+                let base = &mut working.state.base;
                 let id = base.next_run;
                 base.next_run += 1;
                 base.data_bytes += run.info.data_bytes;
                 base.saved_bytes += run.info.saved_bytes();
-                self.tree.put(schema::RUNS, &index_key(id).to_be_bytes(), &run.index, Weight::Live)?;
+                working.tree.put(schema::RUNS, &index_key(id).to_be_bytes(), &run.index, Weight::Live)?;
                 for (page, part) in run.parts {
-                    self.tree.put_new(schema::RUNS, &part_key(id, page).to_be_bytes(), part)?;
+                    working.tree.put_new(schema::RUNS, &part_key(id, page).to_be_bytes(), part)?;
                 }
                 partition.runs.push(RunInfo { id, ..run.info });
             }
-            self.put_partition(&partition)?;
+            self.put_partition(working, &partition)?;
         }
 
-        self.update_references(&output.dictionaries)?;
-        self.update_kept_records(&mut output.kept_before, &mut output.kept_after)?;
-        if plan.purpose == SweepPurpose::Erase { self.continue_erasing_base(plan) } else { Ok(()) }
+        compressor.update_references(working, &output.dictionaries)?;
+        working.update_kept_records(compressor, &mut output.kept_before, &mut output.kept_after)?;
+        if plan.purpose == SweepPurpose::Erase { self.continue_erasing(working, plan) } else { Ok(()) }
     }
+}
 
+impl Working {
     fn remove_run(&mut self, run: &RunInfo) -> Result<(), Error> {
         let contents = self.contents();
         let parts = contents.run(run.id)?.parts(&contents.bucket(schema::RUNS))?;

@@ -76,7 +76,8 @@ mod tests {
         let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
         put_all(&mut store);
         while !store.compact_slice(10).unwrap().done {}
-        let part = store.tree.get(schema::RUNS, &part_key(0, 0).to_be_bytes()).unwrap().unwrap().to_vec();
+        let part =
+            store.working.tree.get(schema::RUNS, &part_key(0, 0).to_be_bytes()).unwrap().unwrap().to_vec();
         (store, part)
     }
 
@@ -90,7 +91,7 @@ mod tests {
         let (store, part) = swept();
         let mut entries = entries_of(&part);
         change(&mut entries);
-        let mut writer = store.tree.value_writer(false);
+        let mut writer = store.working.tree.value_writer(false);
         write_run(&entries, bounds, false, &mut writer, &mut RunBuffers::default()).unwrap();
     }
 
@@ -118,11 +119,16 @@ mod tests {
         put_all(&mut store);
         store.set_base_shape(BaseShape::TINY);
         let partition = store.contents().partition_of(b"").unwrap().bytes.to_vec();
-        let mut plan = store.new_plan(vec![partition], store.state.base.limit(), SweepPurpose::Fold);
+        let mut plan = store.sweep.new_plan(
+            &store.working,
+            vec![partition],
+            store.working.state.base.limit(),
+            SweepPurpose::Fold,
+        );
         let mut output = plan.sweep(&store.contents(), &mut StepBuffers::default()).unwrap();
         assert!(output.partitions.len() > 2);
         change(&mut output);
-        store.install_step(&plan, output).unwrap();
+        store.sweep.install_step(&mut store.working, &mut store.compressor, &plan, output).unwrap();
     }
 
     #[test]
@@ -172,7 +178,11 @@ mod tests {
             change(&mut entries);
             let mut forged = Vec::new();
             entries.iter().for_each(|entry| entry.encode().unwrap().append_to(&mut forged));
-            store.tree.put(schema::RUNS, &part_key(0, 0).to_be_bytes(), &forged, Weight::Live).unwrap();
+            store
+                .working
+                .tree
+                .put(schema::RUNS, &part_key(0, 0).to_be_bytes(), &forged, Weight::Live)
+                .unwrap();
             assert!(matches!(store.compact_slice(10), Err(Error::Inconsistent { .. })));
         }
     }
@@ -194,8 +204,8 @@ mod tests {
             found
         });
         drop(cursor);
-        store.tree.put(schema::KEYS, &first_key, &second_head, Weight::Live).unwrap();
-        store.tree.put(schema::KEYS, &second_key, &first_head, Weight::Live).unwrap();
+        store.working.tree.put(schema::KEYS, &first_key, &second_head, Weight::Live).unwrap();
+        store.working.tree.put(schema::KEYS, &second_key, &first_head, Weight::Live).unwrap();
         let error = store.compact_slice(10).unwrap_err();
         assert!(error.to_string().contains("not in order"), "{error}");
     }

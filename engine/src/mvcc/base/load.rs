@@ -5,9 +5,9 @@
 
 use base::thresholds::crossed;
 
+use super::SweepPurpose;
 use super::entry::Older;
 use super::step::{Plan, StepBuffers};
-use super::{Sweep, SweepPurpose};
 use crate::btree::Cursor;
 use crate::error::Error;
 use crate::mvcc::layout::long_keys::is_long;
@@ -19,9 +19,17 @@ use crate::thresholds::{KEPT_RECORD_BYTES, MIN_LOAD_DIVISOR};
 /// The pages that are lent for the puts of one partition have this many times its size.
 const LENT_FACTOR: u64 = 4;
 
+/// The writer's state of direct loads.
+#[derive(Default)]
+pub(in crate::mvcc) struct DirectLoad {
+    /// See [`Store::set_direct_loads`].
+    after_bytes: Option<u64>,
+    waiting_puts: WaitingPuts,
+}
+
 /// Ascending puts that neither layer has yet.
 #[derive(Default)]
-pub(super) struct WaitingPuts {
+struct WaitingPuts {
     bytes: Vec<u8>,
     /// The ends of each key and its value.
     ends: Vec<(usize, usize)>,
@@ -48,30 +56,39 @@ impl WaitingPuts {
         (0..).map_while(|index| self.get(index))
     }
 
-    pub(super) fn clear(&mut self) {
+    fn clear(&mut self) {
         self.bytes.clear();
         self.ends.clear();
     }
 }
 
-impl Sweep {
+impl DirectLoad {
     pub(in crate::mvcc) fn count_waiting_puts(&self) -> usize {
         self.waiting_puts.ends.len()
+    }
+
+    /// Forgets the waiting puts.
+    pub(in crate::mvcc) fn roll_back(&mut self) {
+        self.waiting_puts.clear();
+    }
+
+    pub(in crate::mvcc) fn release_memory(&mut self) {
+        self.waiting_puts = WaitingPuts::default();
     }
 }
 
 impl Store {
     /// Lets an exclusive write load directly once it has this many bytes of records. `None`: never.
     pub fn set_direct_loads(&mut self, after_bytes: Option<u64>) {
-        self.sweep.loads_after_bytes = after_bytes;
+        self.load.after_bytes = after_bytes;
     }
 
     /// A put without a lease in the exclusive write, which may load it directly. Only [`Store::contents`] may not show it
     /// at once. An error is as in [`Store::spill`].
     pub fn put_exclusive(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let written_bytes = self.appended_bytes() - self.durable.appended().bytes;
-        let is_loading = self.sweep.loads_after_bytes.is_some_and(|bytes| written_bytes >= bytes);
-        let Sweep { waiting_puts: waiting, shape, .. } = &self.sweep;
+        let is_loading = self.load.after_bytes.is_some_and(|bytes| written_bytes >= bytes);
+        let (waiting, shape) = (&self.load.waiting_puts, &self.sweep.shape);
         if !is_loading || is_long(key) || key.len() + value.len() >= KEPT_RECORD_BYTES.real() {
             if waiting.last_key().is_some_and(|last| key <= last) {
                 self.end_load()?;
@@ -86,26 +103,26 @@ impl Store {
         {
             self.store_waiting_puts(Some(key))?;
         }
-        self.sweep.waiting_puts.push(key, value);
+        self.load.waiting_puts.push(key, value);
         Ok(())
     }
 
     /// Gives the puts of [`Store::put_exclusive`] to one of the layers.
     #[inline]
     pub(in crate::mvcc) fn end_load(&mut self) -> Result<(), Error> {
-        if self.sweep.waiting_puts.ends.is_empty() { Ok(()) } else { self.store_waiting_puts(None) }
+        if self.load.waiting_puts.ends.is_empty() { Ok(()) } else { self.store_waiting_puts(None) }
     }
 
     /// `next_key` follows them.
     fn store_waiting_puts(&mut self, next_key: Option<&[u8]>) -> Result<(), Error> {
-        let mut puts = std::mem::take(&mut self.sweep.waiting_puts);
+        let mut puts = std::mem::take(&mut self.load.waiting_puts);
         let shape = self.sweep.shape;
         if next_key.is_none() && puts.bytes.len() < shape.partition_bytes / MIN_LOAD_DIVISOR.get() {
             self.write_young(|write| {
                 puts.iter().try_for_each(|(key, value)| write.put(key, value, 0).map(drop))
             })?;
         } else {
-            self.tree.lend_pages(LENT_FACTOR * shape.partition_bytes as u64)?;
+            self.working.tree.lend_pages(LENT_FACTOR * shape.partition_bytes as u64)?;
             let mut buffers = self.sweep.spare_buffers.take();
             let mut first = 0;
             crossed!(MIN_LOAD_DIVISOR, first = 1);
@@ -115,7 +132,7 @@ impl Store {
             self.sweep.spare_buffers.keep(buffers);
         }
         puts.clear();
-        self.sweep.waiting_puts = puts;
+        self.load.waiting_puts = puts;
         Ok(())
     }
 
@@ -127,7 +144,7 @@ impl Store {
         next_key: Option<&[u8]>,
         buffers: &mut StepBuffers,
     ) -> Result<usize, Error> {
-        let revision = self.state.revision + 1;
+        let revision = self.working.state.revision + 1;
         let (first_key, _) = puts.get(first).expect("a put is left");
         let encoded = self.contents().partition_of(first_key)?.bytes.to_vec();
         let partition = Plan::decode(&encoded);
@@ -167,12 +184,13 @@ impl Store {
         // The next puts then find an empty partition again.
         let cut = next_key.filter(|next| is_empty && partition.contains(next)).map(<[u8]>::to_vec);
         let swept = partition.swept;
-        let mut plan = self.new_plan(vec![encoded.clone()], swept, SweepPurpose::Rotation);
+        let mut plan =
+            self.sweep.new_plan(&self.working, vec![encoded.clone()], swept, SweepPurpose::Rotation);
         let output = plan.merge_young(&self.contents(), buffers, cut)?;
-        self.install_step(&plan, output)?;
+        self.sweep.install_step(&mut self.working, &mut self.compressor, &plan, output)?;
         self.set_exclusive_changes(sub);
-        self.state.compact = revision;
-        self.state.base.history_from = revision + 1;
+        self.working.state.compact = revision;
+        self.working.state.base.history_from = revision + 1;
 
         self.write_young(|write| {
             with_heads.iter().try_for_each(|(key, value)| write.put(key, value, 0).map(drop))

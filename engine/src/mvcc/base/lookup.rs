@@ -21,7 +21,7 @@ use crate::limits::PAGE_BYTES;
 use crate::mvcc::inconsistencies::malformed_record;
 use crate::mvcc::layout::record::{self, KeyValue};
 use crate::mvcc::read::key_state::{KeyState, Stored};
-use crate::mvcc::{Contents, Head, Revision, Store, StoredRecord, View};
+use crate::mvcc::{Contents, Head, Revision, StoredRecord, View, Working};
 use crate::schema;
 use crate::thresholds::MAX_PREPARED_HEADS;
 
@@ -68,7 +68,8 @@ impl<'v> Contents<'v> {
         Ok(found)
     }
 
-    /// What the base counts in [`Store::data_bytes`] for the live entry of a record's key, with the record that it keeps.
+    /// What the base counts in [`Store::data_bytes`](crate::Store::data_bytes) for the live entry of a record's key,
+    /// with the record that it keeps.
     pub(in crate::mvcc) fn entry_bytes_of(&self, record: &record::Record<'_>) -> Result<u64, Error> {
         let key = record.key().ok_or_else(|| malformed_record(record.revision))?;
         match self.base_entry(key, Numbers::Unused)?.filter(|entry| !entry.is_tombstone()) {
@@ -163,7 +164,7 @@ impl<'v> Contents<'v> {
     }
 }
 
-impl Store {
+impl Working {
     /// Whether a key without a head may be put blindly. Its lease would have to lose it, so it must not have one.
     #[inline]
     pub(in crate::mvcc) fn allows_blind_put(&self, key: &[u8]) -> Result<bool, Error> {
@@ -227,12 +228,5 @@ impl Contents<'_> {
             }
         }
         Ok(heads)
-    }
-}
-
-impl Store {
-    /// Replaces the lookups that the writer uses until the next [`Store::publish`]. They must be of this store.
-    pub fn offer_base_heads(&mut self, heads: BaseHeads) {
-        self.sweep.base_heads = heads;
     }
 }

@@ -43,6 +43,7 @@
 //! | `lookup`, `cursor`, `count` | gets, ranges and counts; the lookups of a write, on another thread |
 //! | `young`, `step` | a step, on any thread |
 //! | `sweep`, `install`, `extents` | the writer's part: choosing a step, storing its result, deleting extents |
+//! | `store_calls` | the methods of `Store` that call the writer's part |
 //! | `load` | the puts of a very large write, which skip the young layer |
 //! | `layers` | both layers as they are stored, for exports, sizes and checks |
 //! | `range_sizes` | the sizes of a range, from the sums of the runs and a sample of the changes |
@@ -67,6 +68,7 @@ mod rewrite;
 mod room;
 mod run;
 mod step;
+mod store_calls;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -75,6 +77,7 @@ mod young;
 
 pub(super) use count::BaseCount;
 pub(super) use install::Recoded;
+pub(super) use load::DirectLoad;
 pub use lookup::BaseHeads;
 pub(crate) use lookup::Numbers;
 pub(super) use room::copied_key_bytes;

@@ -17,12 +17,13 @@
 use std::borrow::Cow;
 use std::ops::Bound;
 
+use super::Sweep;
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::inconsistencies::{display_key, inconsistent};
 use crate::mvcc::layout::long_keys::{LabelPosition, MAX_SHORT_KEY_BYTES, is_long, labeled};
 use crate::mvcc::layout::{labels, varint};
-use crate::mvcc::{Contents, KeyRange, Revision, Store};
+use crate::mvcc::{Contents, KeyRange, Revision, Working};
 use crate::schema;
 
 const RUN_INFO_BYTES: usize = 60;
@@ -186,20 +187,26 @@ pub(super) fn malformed_partition(key: &[u8]) -> Error {
     inconsistent(format_args!("the partition of key \"{}\" is missing or malformed", display_key(key)))
 }
 
-impl Store {
+impl Sweep {
     /// Adds a partition, or replaces the one with the same start.
-    pub(super) fn put_partition(&mut self, partition: &NewPartition) -> Result<(), Error> {
+    pub(super) fn put_partition(
+        &mut self,
+        working: &mut Working,
+        partition: &NewPartition,
+    ) -> Result<(), Error> {
         let encoded = partition.encode();
         let key = if is_long(&partition.start) {
-            self.label_partition(&partition.start)?
+            working.label_partition(&partition.start)?
         } else {
             partition.start.clone()
         };
-        self.tree.put(schema::PARTITIONS, &key, &encoded, Weight::Live)?;
-        self.sweep.note_partition(&Partition::decode(&encoded).expect("it was just encoded"));
+        working.tree.put(schema::PARTITIONS, &key, &encoded, Weight::Live)?;
+        self.note_partition(&Partition::decode(&encoded).expect("it was just encoded"));
         Ok(())
     }
+}
 
+impl Working {
     pub(super) fn delete_partition(&mut self, start: &[u8]) -> Result<(), Error> {
         let key = self.contents().partition_bound_of(start)?;
         self.tree.delete(schema::PARTITIONS, &key).map(drop)

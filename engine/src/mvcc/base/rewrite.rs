@@ -13,13 +13,13 @@ use super::entry::Entry;
 use super::partition::{NewPartition, Partition};
 use super::step::{Output, Plan, StepBuffers};
 use super::young::Young;
-use super::{Numbers, SweepPurpose, SweepStep, Swept};
+use super::{Numbers, Sweep, SweepPurpose, SweepStep, Swept};
 use crate::btree::Direction;
 use crate::error::Error;
 use crate::mvcc::layout::long_keys::common_bytes;
 use crate::mvcc::layout::record::{self, KeyValue};
 use crate::mvcc::read::contents::decode_head;
-use crate::mvcc::{Contents, Head, KeyRange, Store, StoredRecord};
+use crate::mvcc::{Contents, Head, KeyRange, StoredRecord, View, Working};
 use crate::schema;
 
 /// Appends the new form of an event, with the numbers of the head. Returns false if the old form stays.
@@ -104,7 +104,7 @@ impl Plan {
 }
 
 impl SweepStep {
-    /// Runs a step of [`Store::begin_recoding`]. Also returns the key at which the next one begins.
+    /// Runs a step of [`Sweep::begin_recoding`]. Also returns the key at which the next one begins.
     pub(in crate::mvcc) fn run_recoding(
         self,
         from: &[u8],
@@ -120,48 +120,52 @@ impl SweepStep {
     }
 }
 
-impl Store {
+impl Sweep {
     /// The step for the partition of `key`, and that partition's own key. All changes must be published.
-    pub(in crate::mvcc) fn begin_recoding(&mut self, key: &[u8]) -> Result<(SweepStep, Vec<u8>), Error> {
-        let partition = self.contents().partition_of(key)?;
+    pub(in crate::mvcc) fn begin_recoding(
+        &mut self,
+        working: &Working,
+        key: &[u8],
+        view: impl Fn() -> View,
+    ) -> Result<(SweepStep, Vec<u8>), Error> {
+        let partition = working.contents().partition_of(key)?;
         let (start, bytes, swept) = (partition.start.to_vec(), partition.bytes.to_vec(), partition.swept);
         // An older step could bring values in their old form to a partition that the pass has left.
-        if key.is_empty() || self.sweep.running.contains(&start) {
-            self.sweep.discard_running_steps();
+        if key.is_empty() || self.running.contains(&start) {
+            self.discard_running_steps();
         }
-        let plan = self.new_plan(vec![bytes], swept, SweepPurpose::Recode);
-        let spare_buffers = self.sweep.spare_buffers.clone();
-        Ok((SweepStep { plan, view: self.reader.view(), spare_buffers }, start))
+        let plan = self.new_plan(working, vec![bytes], swept, SweepPurpose::Recode);
+        Ok((self.step_of(plan, view()), start))
     }
 
     /// Starts the pass that erases. The sweep must have passed the revision whose compaction it is for.
-    pub(crate) fn begin_erasing_base(&mut self) {
-        self.sweep.erased_to = Some(Vec::new());
+    pub(crate) fn begin_erasing(&mut self) {
+        self.erased_to = Some(Vec::new());
     }
 
-    pub(crate) fn is_erasing_base(&self) -> bool {
-        self.sweep.erased_to.is_some()
+    pub(crate) fn is_erasing(&self) -> bool {
+        self.erased_to.is_some()
     }
 
     /// Ends that pass, and returns whether it had reached the last partition.
-    pub(crate) fn end_erasing_base(&mut self) -> bool {
-        self.sweep.erased_to.take().is_none()
+    pub(crate) fn end_erasing(&mut self) -> bool {
+        self.erased_to.take().is_none()
     }
 
     /// Call it when a step of that pass is installed.
-    pub(super) fn continue_erasing_base(&mut self, plan: &Plan) -> Result<(), Error> {
+    pub(super) fn continue_erasing(&mut self, working: &mut Working, plan: &Plan) -> Result<(), Error> {
         let (start, end) = plan.bounds();
         // The pass may have begun again meanwhile.
         let partition = Plan::decode(&plan.partitions[0]);
-        if self.sweep.erased_to.as_ref().is_some_and(|key| partition.contains(key)) {
-            self.sweep.erased_to = end.map(<[u8]>::to_vec);
+        if self.erased_to.as_ref().is_some_and(|key| partition.contains(key)) {
+            self.erased_to = end.map(<[u8]>::to_vec);
         }
-        self.rename_partition(start)
+        self.rename_partition(working, start)
     }
 
     /// Raises the key of a partition to the start of its first key, or removes a partition without keys. So no key moves.
-    fn rename_partition(&mut self, start: &[u8]) -> Result<(), Error> {
-        let contents = self.contents();
+    fn rename_partition(&mut self, working: &mut Working, start: &[u8]) -> Result<(), Error> {
+        let contents = working.contents();
         let Some(before) = contents.partition_before(Some(start))? else { return Ok(()) };
         let partition = contents.partition_of(start)?;
         let new_start = match contents.first_stored_key(start)?.filter(|first| partition.contains(first)) {
@@ -174,10 +178,12 @@ impl Store {
         let renamed = new_start.map(|start| NewPartition { start, ..NewPartition::of(&partition) });
 
         for old in [before.bytes.to_vec(), partition.bytes.to_vec()] {
-            self.sweep.forget_partition(&Plan::decode(&old));
+            self.forget_partition(&Plan::decode(&old));
         }
-        self.delete_partition(start)?;
-        std::iter::once(longer).chain(renamed).try_for_each(|partition| self.put_partition(&partition))
+        working.delete_partition(start)?;
+        std::iter::once(longer)
+            .chain(renamed)
+            .try_for_each(|partition| self.put_partition(working, &partition))
     }
 }
 

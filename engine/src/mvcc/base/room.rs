@@ -15,14 +15,15 @@ use base::thresholds::crossed;
 
 use super::partition::Partition;
 use super::step::{Output, Plan};
-use super::{BaseShape, Numbers, SweepPurpose};
+use super::{BaseShape, Numbers, Sweep, SweepPurpose};
 use crate::btree::{Cursor, Direction, DiskState, EXTENT_PAGES, NewValue, Room, Skip, pages_of};
 use crate::error::Error;
 use crate::limits::{MAX_INLINE_BYTES, PAGE_BYTES};
+use crate::mvcc::compression::Compressor;
 use crate::mvcc::inconsistencies::{malformed_head, malformed_record};
 use crate::mvcc::layout::head::Newest;
 use crate::mvcc::layout::long_keys::MAX_SHORT_KEY_BYTES;
-use crate::mvcc::{Revision, Store};
+use crate::mvcc::{Revision, Working};
 use crate::schema;
 use crate::thresholds::{KEPT_RECORD_BYTES, MIN_PARTITION_BYTES};
 
@@ -44,9 +45,6 @@ const RUN_BUCKET_PAGES: u64 = 2;
 /// Each smaller form of a step has a quarter of the size.
 const SMALLER_FORMS: u32 = 3;
 const MIN_STEP_ENTRIES: usize = 8;
-/// [`Store::sweep_for_room`] stops at this many dirty bytes.
-const MAX_DIRTY_BYTES: u64 = 1 << 20;
-const REMOVED_EXTENTS: usize = 16;
 
 /// What the sweep knows about a full disk.
 #[derive(Default)]
@@ -86,12 +84,12 @@ impl Partition<'_> {
 }
 
 /// Planning a step.
-impl Store {
+impl Sweep {
     /// The shape, with smaller partitions in a small store.
-    pub(super) fn fitted_shape(&self) -> BaseShape {
-        let shape = self.sweep.shape;
-        let data_bytes = self.tree.in_use_bytes() + self.tree.dirty_bytes() as u64;
-        let by_room = self.later_free_bytes() / FREE_PARTITION_DIVISOR;
+    pub(super) fn fitted_shape(&self, working: &Working) -> BaseShape {
+        let shape = self.shape;
+        let data_bytes = working.tree.in_use_bytes() + working.tree.dirty_bytes() as u64;
+        let by_room = self.later_free_bytes(working) / FREE_PARTITION_DIVISOR;
         match usize::try_from((data_bytes / PARTITION_DIVISOR).min(by_room).max(MIN_PARTITION_BYTES.get())) {
             Ok(partition_bytes) if partition_bytes < shape.partition_bytes => {
                 crossed!(MIN_PARTITION_BYTES);
@@ -103,63 +101,69 @@ impl Store {
     }
 
     /// Whether the free pages limit a step.
-    fn is_short_of_room(&self) -> bool {
-        !self.tree.disk_state().can_grow() && !self.sweep.shortage.is_overfull
+    fn is_short_of_room(&self, working: &Working) -> bool {
+        !working.tree.disk_state().can_grow() && !self.shortage.is_overfull
     }
 
     /// About the free pages after the next checkpoint, if they limit a step.
-    fn later_free_bytes(&self) -> u64 {
-        if self.is_short_of_room() { self.tree.free_bytes() + self.tree.replaced_bytes() } else { u64::MAX }
+    fn later_free_bytes(&self, working: &Working) -> u64 {
+        if self.is_short_of_room(working) {
+            working.tree.free_bytes() + working.tree.replaced_bytes()
+        } else {
+            u64::MAX
+        }
     }
 
-    pub(super) fn max_window_bytes(&self) -> u64 {
-        self.later_free_bytes() / WINDOW_DIVISOR
+    pub(super) fn max_window_bytes(&self, working: &Working) -> u64 {
+        self.later_free_bytes(working) / WINDOW_DIVISOR
     }
 
     /// Lets a step on a full disk add a delta instead of a large fold, and write parts that fit into the holes.
-    pub(super) fn fit_to_disk(&self, plan: &mut Plan) {
-        if self.tree.disk_state().can_grow() {
+    pub(super) fn fit_to_disk(&self, working: &Working, plan: &mut Plan) {
+        if working.tree.disk_state().can_grow() {
             // A disk that does not report its space may be full already, and the gaps of the reserve hold only extents.
-            if self.tree.available_pages().is_none() {
+            if working.tree.available_pages().is_none() {
                 plan.writer.max_pages = EXTENT_PAGES;
             }
             return;
         }
         plan.is_fitted = true;
-        let attempts = self.refusal(plan.purpose).map_or(0, |refusal| refusal.attempts.min(SMALLER_FORMS));
+        let attempts =
+            self.refusal(working, plan.purpose).map_or(0, |refusal| refusal.attempts.min(SMALLER_FORMS));
         let shape = &mut plan.shape;
         shape.partition_bytes = (shape.partition_bytes >> (2 * attempts)).max(PAGE_BYTES);
         shape.partition_entries = (shape.partition_entries >> (2 * attempts)).max(MIN_STEP_ENTRIES);
 
         let bytes: u64 = plan.partitions.iter().map(|bytes| Plan::decode(bytes).stored_bytes()).sum();
         let pages = (bytes + plan.shape.partition_bytes as u64).div_ceil(PAGE_BYTES as u64);
-        let room = self.tree.deletion_room_pages();
+        let room = working.tree.deletion_room_pages();
         // A delta would make the partition's fold larger still, so it is only for one that no checkpoint makes room for.
-        plan.defers_fold = attempts > 0 || pages > self.later_free_bytes() / PAGE_BYTES as u64;
+        plan.defers_fold = attempts > 0 || pages > self.later_free_bytes(working) / PAGE_BYTES as u64;
         let longest = (EXTENT_PAGES >> (2 * attempts)).max(1);
         let mut lengths = (0..=longest.ilog2()).map(|halvings| longest >> halvings);
-        let pages = pages.min(room / 2) + self.tree.gap_pages_for_deletions();
-        plan.writer.max_pages = lengths.find(|len| self.tree.fits_in_spans(pages, *len)).unwrap_or(1);
+        let pages = pages.min(room / 2) + working.tree.gap_pages_for_deletions();
+        plan.writer.max_pages = lengths.find(|len| working.tree.fits_in_spans(pages, *len)).unwrap_or(1);
     }
 
-    fn wants_space(&self) -> bool {
-        !self.tree.disk_state().can_grow() || self.sweep.reclaims_all
+    fn wants_space(&self, working: &Working) -> bool {
+        !working.tree.disk_state().can_grow() || self.reclaims_all
     }
 
     /// Whether folds should free space now, and if so the partition where one frees most.
     pub(super) fn partition_to_reclaim<'s>(
         &self,
+        working: &Working,
         with_deltas: impl Iterator<Item = &'s Vec<u8>>,
     ) -> Result<Option<&'s Vec<u8>>, Error> {
-        if !self.wants_space() {
+        if !self.wants_space(working) {
             return Ok(None);
         }
         // Otherwise each window would be followed by the folds of all partitions.
-        let takes_any = (self.tree.disk_state() == DiskState::Full || self.sweep.reclaims_all)
-            && self.is_rotation_at_end();
+        let takes_any = (working.tree.disk_state() == DiskState::Full || self.reclaims_all)
+            && self.is_rotation_at_end(working);
         let mut best: Option<(&Vec<u8>, u64, u64)> = None;
         for start in with_deltas {
-            let (dead, entries) = self.contents().partition_of(start)?.count_dead();
+            let (dead, entries) = working.contents().partition_of(start)?.count_dead();
             let is_worthwhile = dead > 0 && (takes_any || dead >= entries / DEAD_DIVISOR);
             if is_worthwhile && best.is_none_or(|(_, best_dead, of)| dead * of > best_dead * entries) {
                 best = Some((start, dead, entries));
@@ -168,25 +172,29 @@ impl Store {
         Ok(best.map(|(start, ..)| start))
     }
 
-    fn is_rotation_at_end(&self) -> bool {
-        !self.compaction_pending() || self.is_sweep_stuck(SweepPurpose::Rotation)
+    fn is_rotation_at_end(&self, working: &Working) -> bool {
+        !working.compaction_pending() || self.is_stuck(working, SweepPurpose::Rotation)
     }
 
-    /// Whether folds should free space now, and [`Store::hidden_key`] has records left to visit.
-    pub(super) fn is_searching_hidden_keys(&self) -> bool {
-        self.sweep.shortage.blanked_to.main.max(0) <= self.state.compact
-            && self.wants_space()
-            && self.is_rotation_at_end()
+    /// Whether folds should free space now, and [`Sweep::hidden_key`] has records left to visit.
+    pub(super) fn is_searching_hidden_keys(&self, working: &Working) -> bool {
+        self.shortage.blanked_to.main.max(0) <= working.state.compact
+            && self.wants_space(working)
+            && self.is_rotation_at_end(working)
     }
 
     /// A key whose value in the base is hidden by one of the next `max_records` records at the compact revision.
-    pub(super) fn hidden_key(&mut self, max_records: usize) -> Result<Option<Vec<u8>>, Error> {
-        if !self.is_searching_hidden_keys() {
+    pub(super) fn hidden_key(
+        &mut self,
+        working: &Working,
+        max_records: usize,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        if !self.is_searching_hidden_keys(working) {
             return Ok(None);
         }
-        let compact = self.state.compact;
-        let contents = self.contents();
-        let mut records = contents.records(self.sweep.shortage.blanked_to.max(Revision::new(compact, 0)));
+        let compact = working.state.compact;
+        let contents = working.contents();
+        let mut records = contents.records(self.shortage.blanked_to.max(Revision::new(compact, 0)));
         let (mut next, mut key) = (Revision::new(compact + 1, 0), None);
         let mut visited = 0;
         while let Some(record) = records.try_next()?.filter(|record| record.revision.main == compact) {
@@ -205,124 +213,89 @@ impl Store {
             }
         }
         drop(records);
-        self.sweep.shortage.blanked_to = next;
+        self.shortage.blanked_to = next;
         // The first fold may restore the reserve, and the others must still follow.
-        self.sweep.reclaims_all |= key.is_some();
+        self.reclaims_all |= key.is_some();
         Ok(key)
-    }
-
-    /// For a deletion that waits for room: sweeps on this thread, until a checkpoint should follow. Returns whether it
-    /// has changed anything. All changes must be published, and are so afterwards.
-    pub fn sweep_for_room(&mut self) -> Result<bool, Error> {
-        let was_reclaiming = std::mem::replace(&mut self.sweep.reclaims_all, true);
-        let mut has_swept = false;
-        while self.tree.bytes_to_write() <= (self.tree.free_bytes() / 2).min(MAX_DIRTY_BYTES) {
-            let before = self.state;
-            self.remove_swept_extents(REMOVED_EXTENTS)?;
-            let has_worked = self.state != before
-                || self.sweep_if_room(SweepPurpose::Reclaim)?
-                || self.sweep_if_room(SweepPurpose::Rotation)?;
-            self.publish();
-            if !has_worked {
-                break;
-            }
-            has_swept = true;
-        }
-        self.sweep.reclaims_all = was_reclaiming;
-        Ok(has_swept)
-    }
-
-    fn sweep_if_room(&mut self, purpose: SweepPurpose) -> Result<bool, Error> {
-        match self.sweep_here(purpose) {
-            Err(Error::NoSpace { .. }) => Ok(false),
-            swept => swept,
-        }
-    }
-
-    /// Lets maintenance fold each partition that has replaced or deleted entries, once the sweep is finished. Until then
-    /// these count in [`Store::data_bytes`].
-    pub fn reclaim_base(&mut self) {
-        self.sweep.reclaims_all = true;
     }
 }
 
 /// Refusing a step.
-impl Store {
+impl Sweep {
     /// The last one, unless there is a reason to start again.
-    fn refusal(&self, purpose: SweepPurpose) -> Option<Refusal> {
-        self.sweep.shortage.refusals[purpose as usize].filter(|refusal| {
+    fn refusal(&self, working: &Working, purpose: SweepPurpose) -> Option<Refusal> {
+        self.shortage.refusals[purpose as usize].filter(|refusal| {
             let has_more_room =
-                !refusal.awaits_checkpoint && self.tree.deletion_room_pages() > refusal.room_pages;
-            self.is_short_of_room() && refusal.compact_revision == self.state.compact && !has_more_room
+                !refusal.awaits_checkpoint && working.tree.deletion_room_pages() > refusal.room_pages;
+            self.is_short_of_room(working)
+                && refusal.compact_revision == working.state.compact
+                && !has_more_room
         })
     }
 
-    fn would_checkpoint_make_room(&self) -> bool {
-        self.tree.bytes_to_write() > 0 || self.tree.replaced_bytes() > 0
+    fn awaits_checkpoint(&self, working: &Working, purpose: SweepPurpose) -> bool {
+        self.refusal(working, purpose).is_some() && working.would_checkpoint_make_room()
     }
 
-    fn awaits_checkpoint(&self, purpose: SweepPurpose) -> bool {
-        self.refusal(purpose).is_some() && self.would_checkpoint_make_room()
-    }
-
-    fn has_tried_all_forms(&self, purpose: SweepPurpose) -> bool {
-        self.refusal(purpose).is_some_and(|refusal| refusal.attempts > SMALLER_FORMS)
+    fn has_tried_all_forms(&self, working: &Working, purpose: SweepPurpose) -> bool {
+        self.refusal(working, purpose).is_some_and(|refusal| refusal.attempts > SMALLER_FORMS)
     }
 
     /// Whether a step that was just refused has another form to try at once.
-    pub(super) fn can_repeat(&self, plan: &Plan) -> bool {
+    pub(super) fn can_repeat(&self, working: &Working, plan: &Plan) -> bool {
         let purpose = plan.purpose;
-        let may_differ =
-            self.refusal(purpose).is_some() || (!plan.is_fitted && !self.tree.disk_state().can_grow());
+        let may_differ = self.refusal(working, purpose).is_some()
+            || (!plan.is_fitted && !working.tree.disk_state().can_grow());
         may_differ
-            && !self.tree.is_writing()
-            && !self.awaits_checkpoint(purpose)
-            && !self.has_tried_all_forms(purpose)
+            && !working.tree.is_writing()
+            && !self.awaits_checkpoint(working, purpose)
+            && !self.has_tried_all_forms(working, purpose)
     }
 
     /// Whether the disk allows a step to begin in the background.
-    pub(super) fn has_room_to_begin(&self, purpose: SweepPurpose) -> bool {
-        self.tree.disk_state().can_grow()
-            || (self.is_sweep_quiet()
-                && !self.awaits_checkpoint(purpose)
-                && !self.has_tried_all_forms(purpose))
+    pub(super) fn has_room_to_begin(&self, working: &Working, purpose: SweepPurpose) -> bool {
+        working.tree.disk_state().can_grow()
+            || (self.is_quiet(working)
+                && !self.awaits_checkpoint(working, purpose)
+                && !self.has_tried_all_forms(working, purpose))
     }
 
-    fn is_sweep_quiet(&self) -> bool {
-        self.sweep.running.is_empty() && !self.tree.is_writing()
+    fn is_quiet(&self, working: &Working) -> bool {
+        self.running.is_empty() && !working.tree.is_writing()
     }
 
     /// Whether a refused step may fit after a checkpoint.
-    pub(crate) fn sweep_needs_checkpoint(&self) -> bool {
-        SweepPurpose::ALL.into_iter().any(|purpose| self.awaits_checkpoint(purpose))
+    pub(crate) fn needs_checkpoint(&self, working: &Working) -> bool {
+        SweepPurpose::ALL.into_iter().any(|purpose| self.awaits_checkpoint(working, purpose))
     }
 
     /// Whether such a step needs more free space, or the end of a view.
-    pub(crate) fn is_sweep_stuck(&self, purpose: SweepPurpose) -> bool {
-        self.has_tried_all_forms(purpose)
-            && self.is_sweep_quiet()
-            && !self.would_checkpoint_make_room()
-            && !self.tree.is_reclaiming()
-    }
-
-    /// Whether the last compaction cannot end before the disk has more space, or a view ends.
-    pub fn is_compaction_stuck(&self) -> bool {
-        self.compaction_pending() && self.is_sweep_stuck(SweepPurpose::Rotation)
+    pub(crate) fn is_stuck(&self, working: &Working, purpose: SweepPurpose) -> bool {
+        self.has_tried_all_forms(working, purpose)
+            && self.is_quiet(working)
+            && !working.would_checkpoint_make_room()
+            && !working.tree.is_reclaiming()
     }
 
     /// Whether the next checkpoint fits with the result of a step.
-    pub(super) fn admit_step(&mut self, plan: &Plan, output: &Output) -> Result<bool, Error> {
+    pub(super) fn admit_step(
+        &mut self,
+        working: &mut Working,
+        compressor: &Compressor,
+        plan: &Plan,
+        output: &Output,
+    ) -> Result<bool, Error> {
         let purpose = plan.purpose;
-        let fits = self.room_for_step(plan, output)?;
+        let fits = self.room_for_step(working, compressor, plan, output)?;
         match fits {
-            Room::Found => self.sweep.shortage.refusals[purpose as usize] = None,
+            Room::Found => self.shortage.refusals[purpose as usize] = None,
             // The rewrite of values suspends itself.
             Room::Lacking if purpose != SweepPurpose::Recode => {
-                let awaits_checkpoint = self.would_checkpoint_make_room();
-                let attempts = self.refusal(purpose).map_or(0, |refusal| refusal.attempts);
-                self.sweep.shortage.refusals[purpose as usize] = Some(Refusal {
-                    compact_revision: self.state.compact,
-                    room_pages: self.tree.deletion_room_pages(),
+                let awaits_checkpoint = working.would_checkpoint_make_room();
+                let attempts = self.refusal(working, purpose).map_or(0, |refusal| refusal.attempts);
+                self.shortage.refusals[purpose as usize] = Some(Refusal {
+                    compact_revision: working.state.compact,
+                    room_pages: working.tree.deletion_room_pages(),
                     attempts: attempts + u32::from(!awaits_checkpoint),
                     awaits_checkpoint,
                 });
@@ -332,7 +305,13 @@ impl Store {
         Ok(fits == Room::Found)
     }
 
-    fn room_for_step(&mut self, plan: &Plan, output: &Output) -> Result<Room, Error> {
+    fn room_for_step(
+        &self,
+        working: &mut Working,
+        compressor: &Compressor,
+        plan: &Plan,
+        output: &Output,
+    ) -> Result<Room, Error> {
         let mut lengths = Vec::new();
         for run in output.partitions.iter().filter_map(|(_, run)| run.as_ref()) {
             lengths.push(run.index.len());
@@ -348,21 +327,22 @@ impl Store {
         values.extend(lengths.into_iter().map(|len| pages_of(len) as u64));
         let value_pages: u64 = values.iter().sum();
         let other_pages =
-            OTHER_PAGES.min(MIN_OTHER_PAGES + self.tree.in_use_bytes() / PAGE_BYTES as u64 / OTHER_PAGES);
+            OTHER_PAGES.min(MIN_OTHER_PAGES + working.tree.in_use_bytes() / PAGE_BYTES as u64 / OTHER_PAGES);
         let other_pages = if changes_runs { other_pages } else { other_pages - RUN_BUCKET_PAGES };
         // The heads of a step take less than a partition.
         let at_most = value_pages + other_pages + (plan.shape.partition_bytes / PAGE_BYTES) as u64;
-        if self.tree.ample_pages() >= at_most {
+        if working.tree.ample_pages() >= at_most {
             return Ok(Room::Found);
         }
         let longest = values.iter().copied().max().unwrap_or(0);
-        let can_grow = self.tree.disk_state().can_grow() && self.tree.secure_gaps(value_pages, longest)?;
-        if can_grow && self.tree.has_room_to_add(at_most) {
+        let can_grow =
+            working.tree.disk_state().can_grow() && working.tree.secure_gaps(value_pages, longest)?;
+        if can_grow && working.tree.has_room_to_add(at_most) {
             return Ok(Room::Found);
         }
 
-        let single_pages = other_pages + self.count_changed_leaves(plan, output)?;
-        let has_kept_reserve = self.tree.secure_reserve(value_pages + single_pages)?;
+        let single_pages = other_pages + working.count_changed_leaves(plan, output)?;
+        let has_kept_reserve = working.tree.secure_reserve(value_pages + single_pages)?;
         if has_kept_reserve && can_grow {
             return Ok(Room::Found);
         }
@@ -370,20 +350,27 @@ impl Store {
             return Ok(Room::Unknown);
         }
         let is_recoding = plan.purpose == SweepPurpose::Recode;
-        if is_recoding && !has_kept_reserve && !self.compressor.may_use_reserve() {
+        if is_recoding && !has_kept_reserve && !compressor.may_use_reserve() {
             return Ok(Room::Lacking);
         }
         let frees_memory = matches!(plan.purpose, SweepPurpose::Rotation | SweepPurpose::Reclaim);
-        if self.sweep.shortage.is_overfull && frees_memory {
+        if self.shortage.is_overfull && frees_memory {
             return Ok(Room::Found);
         }
-        let room = self.tree.room_for_values(single_pages, &values);
+        let room = working.tree.room_for_values(single_pages, &values);
         // The disk may have space again, or enough for this step but not for the reserve.
-        let pages = self.tree.bytes_to_write() / PAGE_BYTES as u64 + single_pages + value_pages + other_pages;
-        if room == Room::Lacking && !is_recoding && self.tree.make_span(pages)? {
-            return Ok(self.tree.room_for_values(single_pages, &values));
+        let pages =
+            working.tree.bytes_to_write() / PAGE_BYTES as u64 + single_pages + value_pages + other_pages;
+        if room == Room::Lacking && !is_recoding && working.tree.make_span(pages)? {
+            return Ok(working.tree.room_for_values(single_pages, &values));
         }
         Ok(room)
+    }
+}
+
+impl Working {
+    fn would_checkpoint_make_room(&self) -> bool {
+        self.tree.bytes_to_write() > 0 || self.tree.replaced_bytes() > 0
     }
 
     /// The leaves that lose or change some of their heads, and keep others.

@@ -11,15 +11,15 @@ use base::thresholds::crossed;
 use rustix::io::Errno;
 
 use super::BaseHeads;
-use super::load::WaitingPuts;
 use super::partition::Partition;
 use super::room::Shortage;
 use super::step::{Plan, SpareBuffers, SweepStep};
 use crate::btree::Weight;
 use crate::error::Error;
+use crate::mvcc::compression::Compressor;
 use crate::mvcc::read::records::revision_of;
 use crate::mvcc::reserve::LongestKeys;
-use crate::mvcc::{Contents, KeyRange, Revision, Slice, Store};
+use crate::mvcc::{Contents, Revision, View, Working};
 use crate::schema;
 use crate::thresholds::{
     JOIN_DIVISOR, LARGE_DELTAS_DIVISOR, MAX_DELTAS, MEASURED_EXTENTS, MIN_DELTA_BASE_BYTES, PARTITION_BYTES,
@@ -32,8 +32,6 @@ const WINDOW_DIVISOR: u64 = 3;
 const CACHED_DIVISOR: u64 = 2;
 /// The sizes of the history are known in steps of this fraction of a partition.
 const MARKS_PER_PARTITION: usize = 4;
-/// The most extents that one slice deletes.
-const MAX_SLICE_EXTENTS: usize = 256;
 /// The most records that the plan of a background step looks up in the base.
 pub(super) const SEARCHED_RECORDS: usize = 256;
 
@@ -95,10 +93,15 @@ impl SweepPurpose {
         [Self::Rotation, Self::Fold, Self::Reclaim, Self::Erase, Self::Recode];
 }
 
+/// The writer's state of the sweep.
+///
+/// Its methods get the [`Working`] state, and some get the [`Compressor`]. The sweep asks the compressor which
+/// partition it rewrites, and whether that may use the reserve. It also reports the extents and the references to
+/// dictionaries that it changes.
 #[derive(Default)]
 pub(crate) struct Sweep {
     pub(crate) shape: BaseShape,
-    allows_blind_puts: bool,
+    pub(super) allows_blind_puts: bool,
     pub(in crate::mvcc) puts_blindly: bool,
     /// Read from the tree at its first use.
     partitions: Option<PartitionLists>,
@@ -109,7 +112,7 @@ pub(crate) struct Sweep {
     pub(crate) shortage: Shortage,
     /// More exact than the number in the state, if it is set.
     pub(in crate::mvcc) longest_keys: Option<LongestKeys>,
-    /// See [`Store::reclaim_base`].
+    /// See [`Store::reclaim_base`](crate::Store::reclaim_base).
     pub(super) reclaims_all: bool,
     /// The key at which an erasure continues.
     pub(super) erased_to: Option<Vec<u8>>,
@@ -124,8 +127,6 @@ pub(crate) struct Sweep {
     /// From the oldest partition on, up to the limit of the sweep.
     marks: VecDeque<Mark>,
     pub(super) spare_buffers: SpareBuffers,
-    pub(super) loads_after_bytes: Option<u64>,
-    pub(super) waiting_puts: WaitingPuts,
     pub(in crate::mvcc) base_heads: BaseHeads,
 }
 
@@ -178,7 +179,6 @@ impl Sweep {
 
     /// Call it when the tree has returned to an earlier state.
     pub(in crate::mvcc) fn roll_back(&mut self) {
-        self.waiting_puts.clear();
         self.partitions = None;
         self.longest_keys = None;
     }
@@ -211,142 +211,91 @@ impl Sweep {
 
     pub(crate) fn release_memory(&mut self) {
         self.spare_buffers = SpareBuffers::default();
-        self.waiting_puts = WaitingPuts::default();
-    }
-}
-
-impl Store {
-    /// For tests.
-    pub fn set_base_shape(&mut self, shape: BaseShape) {
-        self.sweep.shape = shape;
     }
 
-    /// Whether [`Write::put`](crate::Write::put) may omit its lookup in the base. The head that it returns and the
-    /// [`Change`](crate::Change) that it reports then count the key as new. All reads stay exact.
-    pub fn set_blind_puts(&mut self, is_allowed: bool) {
-        self.sweep.puts_blindly = is_allowed;
-    }
-
-    /// Lets maintenance choose [blind puts](Store::set_blind_puts) while the base exceeds the memory.
-    pub fn allow_blind_puts(&mut self) {
-        self.sweep.allows_blind_puts = true;
-        self.choose_blind_puts();
-    }
-
-    pub(crate) fn choose_blind_puts(&mut self) {
-        if self.sweep.allows_blind_puts {
-            self.sweep.puts_blindly = self.base_exceeds_memory();
+    pub(crate) fn choose_blind_puts(&mut self, working: &Working) {
+        if self.allows_blind_puts {
+            self.puts_blindly = working.base_exceeds_memory();
         }
     }
 
-    /// Gives the steps about `bytes` of free pages to write their runs to, or takes those back if that is zero. Without
-    /// them, the runs pass through the memory.
-    pub fn lend_pages(&mut self, bytes: u64) -> Result<(), Error> {
-        self.tree.lend_pages(bytes)
-    }
-
-    /// Whether the base is too large to stay in the page cache.
-    pub fn base_exceeds_memory(&self) -> bool {
-        let pager = self.tree.pager();
-        // In a file that exceeds the memory, the kernel does not read ahead, so the cache would fill a page at a time.
-        pager.exceeds_memory() || self.tree.in_use_bytes() > pager.process_memory() / CACHED_DIVISOR
-    }
-
-    fn partition_lists(&mut self) -> Result<&PartitionLists, Error> {
-        if self.sweep.partitions.is_none() {
+    fn partition_lists(&mut self, working: &Working) -> Result<&PartitionLists, Error> {
+        if self.partitions.is_none() {
             let mut sweep = Sweep { partitions: Some(PartitionLists::default()), ..Sweep::default() };
-            self.contents().visit_partitions(b"", None, |partition| {
+            working.contents().visit_partitions(b"", None, |partition| {
                 sweep.note_partition(&partition);
                 Ok(())
             })?;
-            self.sweep.partitions = sweep.partitions;
+            self.partitions = sweep.partitions;
         }
-        Ok(self.sweep.partitions.get_or_insert_default())
+        Ok(self.partitions.get_or_insert_default())
     }
 
     /// Lets the reserve hold the fold of the largest partition.
-    pub(crate) fn reserve_for_fold(&mut self) -> Result<(), Error> {
-        let bytes = self.partition_lists()?.by_size.last().map_or(0, |(bytes, _)| *bytes);
-        let copied_key_bytes = self.state.base.copied_key_bytes.min(self.state.history_bytes);
-        let reserve = self.tree.reserve_mut();
+    pub(crate) fn reserve_for_fold(&mut self, working: &mut Working) -> Result<(), Error> {
+        let bytes = self.partition_lists(working)?.by_size.last().map_or(0, |(bytes, _)| *bytes);
+        let copied_key_bytes = working.state.base.copied_key_bytes.min(working.state.history_bytes);
+        let reserve = working.tree.reserve_mut();
         (reserve.partition_bytes, reserve.copied_key_bytes) = (Some(bytes), copied_key_bytes);
         Ok(())
     }
 
     /// The revision that every partition has reached.
-    pub(super) fn oldest_swept(&mut self) -> Result<Revision, Error> {
-        Ok(self.partition_lists()?.by_age.first().expect("there is a partition").0)
-    }
-
-    pub(crate) fn count_partitions(&self) -> u64 {
-        self.tree.bucket(schema::PARTITIONS).root.count.max(1)
+    pub(super) fn oldest_swept(&mut self, working: &Working) -> Result<Revision, Error> {
+        Ok(self.partition_lists(working)?.by_age.first().expect("there is a partition").0)
     }
 
     /// About the steps of a rotation. New keys split their partitions.
-    pub(crate) fn count_steps(&self) -> u64 {
+    pub(crate) fn count_steps(&self, working: &Working) -> u64 {
         // Blind puts count as new keys.
-        let new_bytes =
-            if self.sweep.puts_blindly { 0 } else { self.estimate_new_key_bytes().min(self.unswept_bytes()) };
-        self.count_partitions() + new_bytes / self.fitted_shape().partition_bytes as u64
+        let new_bytes = if self.puts_blindly {
+            0
+        } else {
+            working.estimate_new_key_bytes().min(self.unswept_bytes(working))
+        };
+        working.count_partitions() + new_bytes / self.fitted_shape(working).partition_bytes as u64
     }
 
-    /// About the size of the keys that only the young layer has, with their values.
-    fn estimate_new_key_bytes(&self) -> u64 {
-        let (live, shadowing) = Weight::split(self.tree.bucket(schema::KEYS).root.count);
-        let bytes = live.saturating_sub(shadowing).saturating_mul(self.average_record_bytes().unwrap_or(0));
-        bytes.min(self.state.history_bytes)
+    pub(super) fn unswept_bytes(&self, working: &Working) -> u64 {
+        if working.compaction_pending() { self.compacted_bytes() - self.swept_bytes() } else { 0 }
     }
 
-    /// About the size of the keys that exist, with their values.
-    pub(crate) fn estimate_live_bytes(&self) -> u64 {
-        let base_bytes = self.state.base.data_bytes;
-        // A fifth of the base is replaced entries.
-        self.estimate_new_key_bytes() + base_bytes - base_bytes / 5
-    }
-
-    /// What deltas have cost the readers since the last call, in bytes.
-    pub(crate) fn take_delta_read_bytes(&self) -> u64 {
-        let bytes = &self.tree.pager().scattered_read_bytes;
-        if bytes.load(Ordering::Relaxed) == 0 { 0 } else { bytes.swap(0, Ordering::Relaxed) }
-    }
-
-    /// How far the sweep is behind: the stored bytes of the compacted history that some partition has not passed yet. It
-    /// is as of the last step of maintenance. Cheap.
-    pub fn unswept_bytes(&self) -> u64 {
-        if self.compaction_pending() { self.sweep.compacted_bytes() - self.sweep.swept_bytes() } else { 0 }
-    }
-
-    /// Updates [`Store::unswept_bytes`]. It reads one page per hundred extents that a compaction has added.
-    pub fn measure_unswept(&mut self) -> Result<(), Error> {
-        let base = self.state.base;
-        if base.is_swept() && self.sweep.marks.len() <= 1 {
+    pub(super) fn measure_unswept(&mut self, working: &Working) -> Result<(), Error> {
+        let base = working.state.base;
+        if base.is_swept() && self.marks.len() <= 1 {
             return Ok(());
         }
-        let swept = self.oldest_swept()?;
-        let mut marks = std::mem::take(&mut self.sweep.marks);
+        let swept = self.oldest_swept(working)?;
+        let mut marks = std::mem::take(&mut self.marks);
         while marks.get(1).is_some_and(|mark| mark.revision <= swept) {
             marks.pop_front();
         }
         if marks.is_empty() {
             marks.push_back(Mark { revision: swept, bytes: 0 });
         }
-        let step_bytes = (self.fitted_shape().partition_bytes / MARKS_PER_PARTITION) as u64;
-        let measured = self.contents().add_marks(&mut marks, base.limit(), step_bytes);
-        self.sweep.marks = marks;
+        let step_bytes = (self.fitted_shape(working).partition_bytes / MARKS_PER_PARTITION) as u64;
+        let measured = working.contents().add_marks(&mut marks, base.limit(), step_bytes);
+        self.marks = marks;
         measured
     }
 
     /// The revision up to which a step moves records. `None` until the history is measured that far.
-    fn end_of_window(&self, limit: Revision, oldest: Revision, pace: Option<SweepPace>) -> Option<Revision> {
+    fn end_of_window(
+        &self,
+        working: &Working,
+        limit: Revision,
+        oldest: Revision,
+        pace: Option<SweepPace>,
+    ) -> Option<Revision> {
         let window_bytes =
-            (self.tree.pager().process_memory() / WINDOW_DIVISOR).min(self.sweep.shape.window_bytes);
-        let marks = &self.sweep.marks;
+            (working.tree.pager().process_memory() / WINDOW_DIVISOR).min(self.shape.window_bytes);
+        let marks = &self.marks;
         let mut window_end =
-            self.sweep.swept_bytes().saturating_add(window_bytes.min(self.max_window_bytes()));
+            self.swept_bytes().saturating_add(window_bytes.min(self.max_window_bytes(working)));
         if let Some(SweepPace { lag_bytes, window_bytes }) = pace {
-            window_end = window_end.min(self.sweep.swept_bytes() + window_bytes);
+            window_end = window_end.min(self.swept_bytes() + window_bytes);
             if lag_bytes > 0 {
-                window_end = window_end.min(self.sweep.compacted_bytes().saturating_sub(lag_bytes));
+                window_end = window_end.min(self.compacted_bytes().saturating_sub(lag_bytes));
             }
         }
         match marks.get(marks.partition_point(|mark| mark.bytes < window_end || mark.revision <= oldest)) {
@@ -356,34 +305,43 @@ impl Store {
     }
 
     /// The next step. One on this thread may take a partition whose step is running, which is then in vain.
-    fn plan_step(&mut self, purpose: SweepPurpose, skips_running: bool) -> Result<Option<Plan>, Error> {
-        let base = self.state.base;
-        self.measure_unswept()?;
-        let oldest = self.oldest_swept()?;
+    fn plan_step(
+        &mut self,
+        working: &mut Working,
+        compressor: &Compressor,
+        purpose: SweepPurpose,
+        skips_running: bool,
+    ) -> Result<Option<Plan>, Error> {
+        let base = working.state.base;
+        self.measure_unswept(working)?;
+        let oldest = self.oldest_swept(working)?;
         // Only the first two purposes move records.
-        let pace = self.sweep.pace.filter(|_| skips_running);
+        let pace = self.pace.filter(|_| skips_running);
         let window_end = match purpose {
-            SweepPurpose::Rotation | SweepPurpose::Fold => self.end_of_window(base.limit(), oldest, pace),
+            SweepPurpose::Rotation | SweepPurpose::Fold => {
+                self.end_of_window(working, base.limit(), oldest, pace)
+            }
             _ => Some(oldest),
         };
         let Some(window_end) = window_end else { return Ok(None) };
         if oldest < window_end && window_end < base.limit() {
-            crossed!(WINDOW_BYTES, self.state.base.floor = window_end);
+            crossed!(WINDOW_BYTES, working.state.base.floor = window_end);
         }
         let mut hidden_key = None;
         if purpose == SweepPurpose::Reclaim {
-            hidden_key = self.hidden_key(if skips_running { SEARCHED_RECORDS } else { usize::MAX })?;
+            hidden_key =
+                self.hidden_key(working, if skips_running { SEARCHED_RECORDS } else { usize::MAX })?;
             // Another fold could restore the reserve, which would end the search.
-            if hidden_key.is_none() && self.is_searching_hidden_keys() {
+            if hidden_key.is_none() && self.is_searching_hidden_keys(working) {
                 return Ok(None);
             }
         }
 
-        let Sweep { partitions, running, folded, erased_to, .. } = &self.sweep;
+        let Sweep { partitions, running, folded, erased_to, .. } = &*self;
         let lists = partitions.as_ref().expect("the lists were just read");
-        let recoded = self.partition_in_compression();
+        let recoded = compressor.busy_partition(working);
         let is_free = |start: &[u8]| !skips_running || !(running.contains(start) || recoded == Some(start));
-        let contents = self.contents();
+        let contents = working.contents();
         let start = match purpose {
             SweepPurpose::Rotation => {
                 // While the oldest partitions are busy, one that has just had its step would only get a tiny delta.
@@ -404,7 +362,7 @@ impl Store {
             }
             SweepPurpose::Reclaim if hidden_key.is_some() => hidden_key.as_ref(),
             SweepPurpose::Reclaim => {
-                self.partition_to_reclaim(lists.with_deltas.iter().filter(|start| is_free(start)))?
+                self.partition_to_reclaim(working, lists.with_deltas.iter().filter(|start| is_free(start)))?
             }
             SweepPurpose::Erase => erased_to.as_ref(),
             SweepPurpose::Recode => None,
@@ -414,29 +372,36 @@ impl Store {
 
         let mut partitions = vec![first];
         let may_join = matches!(purpose, SweepPurpose::Rotation | SweepPurpose::Fold)
-            && self.tree.disk_state().can_grow();
+            && working.tree.disk_state().can_grow();
         if let Some(next) = first.end.filter(|next| may_join && is_free(next)) {
             let next = contents.partition_of(next)?;
-            if contents.should_join(&first, &next, &self.fitted_shape())? {
+            if contents.should_join(&first, &next, &self.fitted_shape(working))? {
                 partitions.push(next);
             }
         }
         let swept = partitions.iter().map(|partition| partition.swept).fold(window_end, Revision::max);
         let plan = self.new_plan(
+            working,
             partitions.iter().map(|partition| partition.bytes.to_vec()).collect(),
             swept,
             purpose,
         );
         if purpose == SweepPurpose::Fold {
-            self.sweep.folded = plan.bounds().0.to_vec();
+            self.folded = plan.bounds().0.to_vec();
         }
         Ok(Some(plan))
     }
 
-    pub(super) fn new_plan(&self, partitions: Vec<Vec<u8>>, swept: Revision, purpose: SweepPurpose) -> Plan {
-        let writer = self.tree.value_writer(self.base_exceeds_memory());
+    pub(super) fn new_plan(
+        &self,
+        working: &Working,
+        partitions: Vec<Vec<u8>>,
+        swept: Revision,
+        purpose: SweepPurpose,
+    ) -> Plan {
+        let writer = working.tree.value_writer(working.base_exceeds_memory());
         let (round, shape, must_fold) =
-            (self.sweep.round, self.fitted_shape(), purpose != SweepPurpose::Rotation);
+            (self.round, self.fitted_shape(working), purpose != SweepPurpose::Rotation);
         let mut plan = Plan {
             partitions,
             swept,
@@ -448,96 +413,91 @@ impl Store {
             shape,
             writer,
         };
-        self.fit_to_disk(&mut plan);
+        self.fit_to_disk(working, &mut plan);
         plan
     }
 
-    /// The next step for a background thread, if a partition needs one. All changes must be published. Several steps may
-    /// run at once, and each result must get to [`Store::end_sweep`].
-    pub fn begin_sweep(&mut self) -> Result<Option<SweepStep>, Error> {
-        self.begin_sweep_for(SweepPurpose::Rotation)
-    }
-
-    pub(crate) fn begin_sweep_for(&mut self, purpose: SweepPurpose) -> Result<Option<SweepStep>, Error> {
-        if !self.is_published() || self.exclusive.is_some() || !self.has_room_to_begin(purpose) {
+    /// Plans a step for a background thread, and marks its partitions as running.
+    pub(super) fn begin_step(
+        &mut self,
+        working: &mut Working,
+        compressor: &Compressor,
+        purpose: SweepPurpose,
+    ) -> Result<Option<Plan>, Error> {
+        if !self.has_room_to_begin(working, purpose) {
             return Ok(None);
         }
-        let Some(plan) = self.plan_step(purpose, true)? else { return Ok(None) };
-        self.sweep.running.extend(plan.partitions.iter().map(|bytes| Plan::decode(bytes).start.to_vec()));
-        Ok(Some(SweepStep {
-            plan,
-            view: self.reader.view(),
-            spare_buffers: self.sweep.spare_buffers.clone(),
-        }))
+        let Some(plan) = self.plan_step(working, compressor, purpose, true)? else { return Ok(None) };
+        self.running.extend(plan.partitions.iter().map(|bytes| Plan::decode(bytes).start.to_vec()));
+        Ok(Some(plan))
     }
 
-    /// The next step that frees space or erases. These do not wait for the pace of the rotation.
-    pub(crate) fn begin_urgent_sweep(&mut self) -> Result<Option<SweepStep>, Error> {
-        let is_due = self.sweep.reclaims_all && !self.compaction_pending();
-        if is_due || !self.tree.disk_state().can_grow() {
-            let may_begin = self.is_published()
-                && self.sweep.running.is_empty()
-                && self.partition_in_compression().is_none();
-            match self.begin_sweep_for(SweepPurpose::Reclaim)? {
-                Some(step) => return Ok(Some(step)),
-                None if self.is_searching_hidden_keys() => {}
-                None if is_due && may_begin && self.has_room_to_begin(SweepPurpose::Reclaim) => {
-                    self.sweep.reclaims_all = false;
-                }
-                None => {}
-            }
-        }
-        if !self.is_erasing_base() || self.sweep.is_erasure_paused {
-            return Ok(None);
-        }
-        Ok(self.begin_sweep_for(SweepPurpose::Erase)?.inspect(|_| self.count_erasure_step()))
+    /// `view` must show the state for which the plan was made.
+    pub(super) fn step_of(&self, plan: Plan, view: View) -> SweepStep {
+        SweepStep { plan, view, spare_buffers: self.spare_buffers.clone() }
     }
 
     pub(crate) fn count_erasure_step(&mut self) {
-        self.sweep.erasure_bytes += self.sweep.shape.partition_bytes as u64;
+        self.erasure_bytes += self.shape.partition_bytes as u64;
     }
 
-    /// Whether [`Store::reclaim_base`] has work left, for which the disk has room.
-    pub fn is_reclaiming_base(&self) -> bool {
-        self.sweep.reclaims_all && !self.is_sweep_stuck(SweepPurpose::Reclaim)
-    }
-
-    /// Whether the young layer deletes at least a fifth of the base's keys, and does not add as many.
-    pub fn has_lost_many_keys(&self) -> Result<bool, Error> {
-        let (live, shadowing) = Weight::split(self.tree.bucket(schema::KEYS).root.count);
-        let lost = shadowing.saturating_sub(live);
-        Ok(lost > 0 && 4 * lost >= self.contents().count_at_most(&KeyRange::all())?)
-    }
-
-    /// Whether a partition has deltas.
-    pub fn has_deltas(&mut self) -> Result<bool, Error> {
-        Ok(!self.partition_lists()?.with_deltas.is_empty())
+    pub(super) fn has_deltas(&mut self, working: &Working) -> Result<bool, Error> {
+        Ok(!self.partition_lists(working)?.with_deltas.is_empty())
     }
 
     /// Runs a step on this thread. Returns whether there was one.
-    pub(crate) fn sweep_here(&mut self, purpose: SweepPurpose) -> Result<bool, Error> {
-        while let Some(mut plan) = self.plan_step(purpose, false)? {
-            let mut buffers = self.sweep.spare_buffers.take();
-            let output = plan.sweep(&self.contents(), &mut buffers)?;
-            self.sweep.spare_buffers.keep(buffers);
-            if self.admit_step(&plan, &output)? {
-                self.install_step(&plan, output)?;
+    pub(super) fn sweep_here(
+        &mut self,
+        working: &mut Working,
+        compressor: &mut Compressor,
+        purpose: SweepPurpose,
+    ) -> Result<bool, Error> {
+        while let Some(mut plan) = self.plan_step(working, compressor, purpose, false)? {
+            let mut buffers = self.spare_buffers.take();
+            let output = plan.sweep(&working.contents(), &mut buffers)?;
+            self.spare_buffers.keep(buffers);
+            if self.admit_step(working, compressor, &plan, &output)? {
+                self.install_step(working, compressor, &plan, output)?;
                 return Ok(true);
             }
-            if !self.can_repeat(&plan) {
-                let name = self.tree.pager().name();
+            if !self.can_repeat(working, &plan) {
+                let name = working.tree.pager().name();
                 return Err(Error::growing(name, 0, plan.shape.partition_bytes as u64, Errno::NOSPC.into()));
             }
         }
         Ok(false)
     }
+}
 
-    /// Continues a compaction on this thread: deletes up to `max_extents` swept extents, or else runs a step.
-    pub fn compact_slice(&mut self, max_extents: usize) -> Result<Slice, Error> {
-        if !self.remove_swept_extents(max_extents.min(MAX_SLICE_EXTENTS))? && self.compaction_pending() {
-            self.sweep_here(SweepPurpose::Rotation)?;
-        }
-        Ok(Slice { done: !self.compaction_pending() })
+impl Working {
+    pub(super) fn base_exceeds_memory(&self) -> bool {
+        let pager = self.tree.pager();
+        // In a file that exceeds the memory, the kernel does not read ahead, so the cache would fill a page at a time.
+        pager.exceeds_memory() || self.tree.in_use_bytes() > pager.process_memory() / CACHED_DIVISOR
+    }
+
+    pub(crate) fn count_partitions(&self) -> u64 {
+        self.tree.bucket(schema::PARTITIONS).root.count.max(1)
+    }
+
+    /// About the size of the keys that only the young layer has, with their values.
+    fn estimate_new_key_bytes(&self) -> u64 {
+        let (live, shadowing) = Weight::split(self.tree.bucket(schema::KEYS).root.count);
+        let bytes = live.saturating_sub(shadowing).saturating_mul(self.average_record_bytes().unwrap_or(0));
+        bytes.min(self.state.history_bytes)
+    }
+
+    /// About the size of the keys that exist, with their values.
+    pub(crate) fn estimate_live_bytes(&self) -> u64 {
+        let base_bytes = self.state.base.data_bytes;
+        // A fifth of the base is replaced entries.
+        self.estimate_new_key_bytes() + base_bytes - base_bytes / 5
+    }
+
+    /// What deltas have cost the readers since the last call, in bytes.
+    pub(crate) fn take_delta_read_bytes(&self) -> u64 {
+        let bytes = &self.tree.pager().scattered_read_bytes;
+        if bytes.load(Ordering::Relaxed) == 0 { 0 } else { bytes.swap(0, Ordering::Relaxed) }
     }
 }
 

@@ -102,8 +102,8 @@ fn keys_with_a_long_common_prefix_fill_many_partitions() {
             change(&mut store, changes);
             sweep_all(&mut store);
             if round == 4 {
-                store.begin_erasing_base();
-                while store.is_erasing_base() {
+                store.sweep.begin_erasing();
+                while store.sweep.is_erasing() {
                     assert!(store.sweep_here(SweepPurpose::Erase).unwrap());
                 }
                 store.publish();
@@ -111,7 +111,11 @@ fn keys_with_a_long_common_prefix_fill_many_partitions() {
 
             let view = store.reader().view();
             assert_eq!(view.audit().unwrap(), [""; 0]);
-            assert!(round > 2 || store.count_partitions() > 30, "{} partitions", store.count_partitions());
+            assert!(
+                round > 2 || store.working.count_partitions() > 30,
+                "{} partitions",
+                store.working.count_partitions()
+            );
             for number in 0..400 {
                 let len = view.get(&long(number), 0).unwrap().map(|item| item.value_len().unwrap());
                 assert_eq!(len, model.get(&long(number)).copied());
@@ -233,7 +237,7 @@ fn partitions_between_two_long_starts_get_new_labels() {
         change(&mut store, numbers.map(|number| (long(number), Some(1))));
         sweep_all(&mut store);
     }
-    assert!(store.count_partitions() > 70, "{} partitions", store.count_partitions());
+    assert!(store.working.count_partitions() > 70, "{} partitions", store.working.count_partitions());
     assert_eq!(store.reader().view().audit().unwrap(), [""; 0]);
 }
 
@@ -334,10 +338,10 @@ fn the_long_keys_of_an_older_store_count_as_copied() {
     let mut store = Store::open(file.clone(), Options::default()).unwrap();
     change(&mut store, [(1, 0), (2, 40_000), (3, 40_000)].map(|(byte, len)| (vec![byte; 5000], Some(len))));
     change(&mut store, [(vec![3; 5000], None), (key(0), Some(40_000))]);
-    let written = store.state.base;
+    let written = store.working.state.base;
     store.close_as_earlier_release(0).unwrap();
 
-    let counted = Store::open(file, Options::default()).unwrap().state.base;
+    let counted = Store::open(file, Options::default()).unwrap().working.state.base;
     assert_eq!([written.copied_key_bytes, counted.copied_key_bytes], [5000 - 1792; 2]);
     assert!(counted.longest_keys.pages >= written.longest_keys.pages);
 }
@@ -360,6 +364,6 @@ fn the_search_for_hidden_values_continues_over_several_calls() {
     let step = store.begin_urgent_sweep().unwrap().unwrap();
     store.end_sweep(step.run()).unwrap();
     store.publish();
-    assert!(store.state.base.data_bytes < 1000);
+    assert!(store.working.state.base.data_bytes < 1000);
     assert!(store.begin_urgent_sweep().unwrap().is_none() && !store.is_reclaiming_base());
 }

@@ -24,21 +24,22 @@ impl Store {
     /// Counts what an earlier version of the state lacks. Publish afterwards. In a store that has ever had a long key it
     /// visits all heads.
     pub(in crate::mvcc) fn upgrade(&mut self) -> Result<(), Error> {
-        if self.state.history_bytes == 0 {
+        if self.working.state.history_bytes == 0 {
             let (bytes, _) = self.measure_extents()?;
-            self.state.history_bytes =
-                bytes.saturating_sub(self.state.dropped_bytes).saturating_add(self.state.saved_bytes);
+            self.working.state.history_bytes = bytes
+                .saturating_sub(self.working.state.dropped_bytes)
+                .saturating_add(self.working.state.saved_bytes);
         }
-        if self.state.long_keys {
+        if self.working.state.long_keys {
             let (_, longest_bytes) = self.measure_extents()?;
-            self.state.base.longest_keys = LongestKeys::within_extent(longest_bytes);
+            self.working.state.base.longest_keys = LongestKeys::within_extent(longest_bytes);
             // A corrupt head must fail only the calls that need it. The history is an upper bound.
-            let copied_key_bytes = self.count_copied_key_bytes().unwrap_or(self.state.history_bytes);
-            self.state.base.copied_key_bytes = copied_key_bytes;
+            let copied_key_bytes = self.count_copied_key_bytes().unwrap_or(self.working.state.history_bytes);
+            self.working.state.base.copied_key_bytes = copied_key_bytes;
         }
         // Any of the records so far may have been replaced.
-        self.state.base.replaced_bytes = self.state.history_bytes;
-        self.state.progress.include_base();
+        self.working.state.base.replaced_bytes = self.working.state.history_bytes;
+        self.working.state.progress.include_base();
         Ok(())
     }
 

@@ -55,7 +55,7 @@ impl Store {
     }
 
     fn compact_quickly(&mut self) -> Result<(), Error> {
-        let may_sweep = self.tree.in_use_bytes() <= MAX_CLOSING_SWEEP_BYTES.get();
+        let may_sweep = self.working.tree.in_use_bytes() <= MAX_CLOSING_SWEEP_BYTES.get();
         for _ in 0..MAX_SHRINK_SLICES {
             if !self.compaction_pending() {
                 break;
@@ -64,7 +64,10 @@ impl Store {
                 self.compact_slice(SHRINK_SLICE)?;
                 continue;
             }
-            crossed!(MAX_CLOSING_SWEEP_BYTES, self.state.base.floor = self.state.base.limit());
+            crossed!(
+                MAX_CLOSING_SWEEP_BYTES,
+                self.working.state.base.floor = self.working.state.base.limit()
+            );
             if !self.remove_swept_extents(SHRINK_SLICE / 16)? {
                 break;
             }
@@ -73,14 +76,14 @@ impl Store {
     }
 
     fn defragment_quickly(&mut self) -> Result<(), Error> {
-        self.tree.defer_reserve();
-        if self.tree.defragment_begin_quick() {
+        self.working.tree.defer_reserve();
+        if self.working.tree.defragment_begin_quick() {
             self.finish_defragmentation()?;
         }
         // The last checkpoint may have used the reserve.
-        self.tree.secure_reserve(0)?;
+        self.working.tree.secure_reserve(0)?;
         if self.reserves_for_long_keys() {
-            self.tree.make_room_to_add(0, 0)?;
+            self.working.tree.make_room_to_add(0, 0)?;
         }
         Ok(())
     }
@@ -102,36 +105,36 @@ impl Store {
 
     /// What [`Store::set_erased`] has stored.
     pub fn erased(&self) -> Erased {
-        self.state.erased
+        self.working.state.erased
     }
 
     /// Also publishes, so that the next checkpoint has it.
     pub fn set_erased(&mut self, erased: Erased) {
-        self.state.erased = erased;
+        self.working.state.erased = erased;
         self.publish();
     }
 
     /// False for a store that has replaced the one in which an erasure began.
     pub fn has_begun_erasure(&self) -> bool {
-        self.tree.has_begun_erasure()
+        self.working.tree.has_begun_erasure()
     }
 
     pub(crate) fn removals(&self) -> Removals {
         // A lease consists only of numbers, so it has nothing to erase.
         let buckets = SystemBucket::ALL.into_iter().filter(|bucket| *bucket != SystemBucket::Lease);
-        let system_changes = buckets.map(|bucket| self.tree.changes_of(bucket.bucket())).sum();
-        Removals { compact_revision: self.state.compact, system_changes }
+        let system_changes = buckets.map(|bucket| self.working.tree.changes_of(bucket.bucket())).sum();
+        Removals { compact_revision: self.working.state.compact, system_changes }
     }
 
     /// Whether the records that a compaction at `revision` has made obsolete are all dropped.
     pub fn has_dropped_records_up_to(&self, revision: i64) -> bool {
-        self.state.base.floor.main >= revision
+        self.working.state.base.floor.main >= revision
     }
 
     /// Starts a defragmentation, or restarts the one in progress.
     pub fn defragment_begin(&mut self) {
         self.assert_no_partial_write();
-        self.tree.defragment_begin();
+        self.working.tree.defragment_begin();
     }
 
     /// Visits up to `max_pages` pages and 64 times as many holes, and marks pages near the end of the file dirty so
@@ -139,7 +142,7 @@ impl Store {
     /// are larger than a slice. Publish afterwards. Returns `Done` if no defragmentation is in progress.
     pub fn defragment_slice(&mut self, max_pages: usize) -> Result<Defragment, Error> {
         self.assert_no_partial_write();
-        self.tree.defragment_slice(max_pages)
+        self.working.tree.defragment_slice(max_pages)
     }
 }
 
@@ -160,23 +163,26 @@ enum Target {
 impl Store {
     /// From now on, [`Store::defragment_slice`] only visits what was read ahead: see [`ReadAhead`].
     pub fn require_read_ahead(&mut self) {
-        self.tree.defragment_require_read_ahead();
+        self.working.tree.defragment_require_read_ahead();
     }
 
     /// The next read-ahead for [`Store::defragment_slice`], if one is due.
     pub fn defragment_read_ahead(&self) -> Option<ReadAhead> {
-        self.tree.defragment_read_ahead().map(|ahead| ReadAhead { target: Target::Move(ahead) })
+        self.working.tree.defragment_read_ahead().map(|ahead| ReadAhead { target: Target::Move(ahead) })
     }
 
     /// The next read-ahead that saves later changes their page faults, if one is due.
     pub(crate) fn memory_read_ahead(&mut self) -> Option<ReadAhead> {
-        self.tree.slots_to_populate().map(|free_slots| ReadAhead { target: Target::Memory { free_slots } })
+        self.working
+            .tree
+            .slots_to_populate()
+            .map(|free_slots| ReadAhead { target: Target::Memory { free_slots } })
     }
 
     /// Records a completed read-ahead. One for an earlier defragmentation, or for a replaced store, is ignored.
     pub fn finish_read_ahead(&mut self, ahead: ReadAhead) {
         if let Target::Move(ahead) = ahead.target {
-            self.tree.defragment_finish_read_ahead(ahead);
+            self.working.tree.defragment_finish_read_ahead(ahead);
         }
     }
 }

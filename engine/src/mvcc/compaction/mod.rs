@@ -29,20 +29,20 @@ pub struct Slice {
 impl Store {
     /// Makes `revision` the oldest readable revision. The sweep removes the obsolete records.
     pub fn compact(&mut self, revision: i64) -> Result<(), CompactError> {
-        if revision <= self.state.compact {
+        if revision <= self.working.state.compact {
             return Err(CompactError::Compacted);
         }
-        if revision > self.state.revision {
+        if revision > self.working.state.revision {
             return Err(CompactError::Future);
         }
-        self.state.base.history_from = revision;
-        self.state.compact = revision;
+        self.working.state.base.history_from = revision;
+        self.working.state.compact = revision;
         self.reporter.notify(StoreEvent::Compaction(revision));
         Ok(())
     }
 
     /// Whether the sweep has yet to pass the last compaction.
     pub fn compaction_pending(&self) -> bool {
-        !self.state.base.is_swept()
+        self.working.compaction_pending()
     }
 }

@@ -6,20 +6,19 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 
 use base::mutants::fault;
 
 use super::value::CompressedEvent;
-use super::{MAX_DICTIONARY_BYTES, StoredRecord};
-use crate::btree::{SpanRef, Value, Weight};
+use super::{Compressor, MAX_DICTIONARY_BYTES, StoredRecord};
+use crate::btree::{SpanRef, Weight};
 use crate::error::Error;
 use crate::mvcc::inconsistencies::inconsistent;
 use crate::mvcc::layout::extent::Extent;
 use crate::mvcc::read::contents::Contents;
 use crate::mvcc::read::data_bytes::Recent;
 use crate::mvcc::read::records::{parse_extent, record_in, revision_of};
-use crate::mvcc::{Revision, Store};
+use crate::mvcc::{Revision, Working};
 use crate::schema;
 
 const ID_BYTES: usize = size_of::<u64>();
@@ -200,41 +199,20 @@ impl<'v> Contents<'v> {
     }
 }
 
-impl Store {
-    /// Stores a new or longer dictionary. The caller then counts the references to it.
-    pub(super) fn put_dictionary(&mut self, id: u64, content: &[u8]) -> Result<(), Error> {
-        self.tree.put(schema::DICTIONARIES, &key(id, CONTENT), content, Weight::Live)
-    }
-
-    /// For a planted fault. Returns the id and the whole content.
-    pub(crate) fn truncate_newest_dictionary(&mut self) -> Option<(u64, Vec<u8>)> {
-        let id = self.contents().newest_dictionary().ok()?;
-        let content = self.contents().dictionary(id).ok()??.to_vec();
-        self.restore_dictionary(Some((id, content[..content.len() / 2].to_vec())));
-        Some((id, content))
-    }
-
-    /// For a planted fault.
-    pub(crate) fn restore_dictionary(&mut self, dictionary: Option<(u64, Vec<u8>)>) {
-        let Some((id, content)) = dictionary else { return };
-        if self.put_dictionary(id, &content).is_ok() {
-            self.publish();
-        }
-    }
-
+impl Compressor {
     /// Changes the reference counts, and deletes the dictionaries that no record names any longer.
-    pub(crate) fn update_references(&mut self, usage: &Usage) -> Result<(), Error> {
+    pub(crate) fn update_references(&self, working: &mut Working, usage: &Usage) -> Result<(), Error> {
         for (&id, &change) in usage.0.iter().filter(|(_, change)| **change != 0) {
-            let count = match self.contents().references(id)?.checked_add(change) {
+            let count = match working.contents().references(id)?.checked_add(change) {
                 Some(count) if count >= 0 => count,
                 _ => return Err(inconsistent(format_args!("dictionary {id} has too low a reference count"))),
             };
             fault!(EngineFault::DictionaryFreedEarly, let count = if change < 0 { 0 } else { count });
             if count == 0 {
-                self.tree.delete(schema::DICTIONARIES, &key(id, CONTENT))?;
-                self.tree.delete(schema::DICTIONARIES, &key(id, REFERENCES))?;
+                working.tree.delete(schema::DICTIONARIES, &key(id, CONTENT))?;
+                working.tree.delete(schema::DICTIONARIES, &key(id, REFERENCES))?;
             } else {
-                self.tree.put(
+                working.tree.put(
                     schema::DICTIONARIES,
                     &key(id, REFERENCES),
                     &count.to_le_bytes(),
@@ -244,76 +222,19 @@ impl Store {
         }
 
         // The store has compressed values exactly while it has a dictionary.
-        let is_compressed = self.tree.bucket(schema::DICTIONARIES).root.count > 0;
-        if is_compressed != self.state.compressed {
-            self.state.recent = if is_compressed { self.count_recent()? } else { Recent::NONE };
-            self.state.compressed = is_compressed;
-            self.save_progress();
+        let is_compressed = working.tree.bucket(schema::DICTIONARIES).root.count > 0;
+        if is_compressed != working.state.compressed {
+            working.state.recent = if is_compressed { working.count_recent()? } else { Recent::NONE };
+            working.state.compressed = is_compressed;
+            self.save_progress(working);
         }
         Ok(())
     }
 }
 
-// Caches that avoid the search for a compressed value's dictionary.
-//
-// Without them, gets of compressed JSON, 1,000 in each view, take 8 % more CPU time.
-
-pub(super) const CACHED_DICTIONARIES: usize = 64;
-
-/// The dictionary of the previous value of a range, which the next value often has too.
-#[derive(Default)]
-pub(crate) struct LastDictionary<'v> {
-    id: u64,
-    content: Option<&'v [u8]>,
-}
-
-impl<'v> LastDictionary<'v> {
-    /// A dictionary for decompression. All calls must pass the same contents.
-    #[inline]
-    pub(super) fn get(&mut self, contents: &Contents<'v>, id: u64) -> Result<Option<&'v [u8]>, Error> {
-        if self.content.is_none() || self.id != id {
-            // The value's checksum detects wrong bytes from the dictionary, so its pages need no new verification.
-            let contents = contents.trusting();
-            let content = match contents.cached_dictionary_span(id)? {
-                Some(span) => Some(contents.value(Value::Span(span))?),
-                None => contents.dictionary(id)?,
-            };
-            *self = LastDictionary { id, content };
-        }
-        Ok(self.content)
-    }
-}
-
-/// The spans of the dictionaries that one view has used. The first dictionary that maps to a slot keeps it.
-pub(super) struct DictionarySpans([OnceLock<Slot>; CACHED_DICTIONARIES]);
-
-struct Slot {
-    id: u64,
-    /// `None` if the dictionary is missing, or is stored in its leaf.
-    span: Option<SpanRef>,
-}
-
-impl Default for DictionarySpans {
-    fn default() -> DictionarySpans {
-        DictionarySpans([const { OnceLock::new() }; CACHED_DICTIONARIES])
-    }
-}
-
-impl Contents<'_> {
-    /// `None` if the caller must search for the dictionary.
-    #[inline]
-    fn cached_dictionary_span(&self, id: u64) -> Result<Option<SpanRef>, Error> {
-        // In the writer's state, a dictionary can grow or move.
-        if self.trusted_txn().is_none() {
-            return Ok(None);
-        }
-        let Some(DictionarySpans(slots)) = self.retained().dictionary_spans() else { return Ok(None) };
-        let slot = &slots[id as usize % CACHED_DICTIONARIES];
-        if let Some(slot) = slot.get() {
-            return Ok(slot.span.filter(|_| slot.id == id));
-        }
-        let span = self.dictionary_span(id)?;
-        slot.get_or_init(|| Slot { id, span });
-        Ok(span)
+impl Working {
+    /// Stores a new or longer dictionary. The caller then counts the references to it.
+    pub(super) fn put_dictionary(&mut self, id: u64, content: &[u8]) -> Result<(), Error> {
+        self.tree.put(schema::DICTIONARIES, &key(id, CONTENT), content, Weight::Live)
     }
 }

@@ -13,19 +13,24 @@
 //! The sweep copies compressed values to the base as they are. After the extents, a rewrite passes over the partitions
 //! (`job.rs`).
 //!
+//! The writer's part is the [`Compressor`]. The methods of `Store` that call it are in `store_calls.rs`.
+//!
 //! # Crash safety
 //!
 //! New extents, their dictionary and its reference count (`dictionaries.rs`) enter the tree between two publishes. So a
 //! checkpoint contains all of them or none. A dictionary is deleted together with the last record that names it. The
-//! position of the jobs is in the same checkpoint, so a restart resumes there.
+//! position of the jobs (`progress.rs`) is in the same checkpoint, so a restart resumes there.
 
 mod dictionaries;
+mod dictionary_cache;
 mod encoder;
 mod group;
 mod job;
+mod progress;
 mod retained;
 mod schedule;
 mod sequences;
+mod store_calls;
 #[cfg(feature = "testing")]
 pub mod testing;
 #[cfg(test)]
@@ -35,13 +40,13 @@ mod value;
 use std::sync::Arc;
 
 use base::mutants::fault;
-pub(crate) use dictionaries::{LastDictionary, Usage, check_entry};
+pub(crate) use dictionaries::{Usage, check_entry};
+pub(crate) use dictionary_cache::LastDictionary;
 pub(crate) use job::{Job, JobDone};
+pub(crate) use progress::Progress;
 pub(crate) use retained::Retained;
 pub(crate) use schedule::{Compressor, OldDictionaries};
 pub use value::StoredRecord;
-
-use crate::mvcc::Revision;
 
 /// Shorter values stay plain: decompressing one would take longer than finding it, and save few bytes.
 const MIN_VALUE_BYTES: usize = 320;
@@ -85,62 +90,5 @@ impl Compression {
         fault!(EngineFault::SecretSampled, return value_bytes >= MIN_VALUE_BYTES);
         value_bytes >= MIN_VALUE_BYTES
             && !self.uncompressed_prefixes.iter().any(|prefix| key.starts_with(prefix))
-    }
-}
-
-// The position of the compression jobs, which is stored in the meta page as a part of the state.
-
-/// Where the jobs resume after a restart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Progress {
-    /// Jobs have visited all extents before this key.
-    from: Revision,
-    pass: Pass,
-    /// The rewrite goes on with the partitions of the base.
-    includes_base: bool,
-    /// Jobs continue no dictionary with a lower id.
-    min_dictionary: u64,
-}
-
-/// What the jobs are doing. The numbers are stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pass {
-    NewHistory = 0,
-    CompressingRewrite = 1,
-    DecompressingRewrite = 2,
-}
-
-/// A flag beside the number of the pass.
-const INCLUDES_BASE: u64 = 4;
-
-impl Progress {
-    pub(crate) const NONE: Progress = Progress {
-        from: Revision { main: 0, sub: 0 },
-        pass: Pass::NewHistory,
-        includes_base: false,
-        min_dictionary: 0,
-    };
-
-    /// Call it when the store gets a base, to which the sweep moves values that a rewrite has yet to visit.
-    pub(crate) fn include_base(&mut self) {
-        self.includes_base = *self != Progress::NONE;
-    }
-
-    pub(crate) fn encode(self) -> [u64; 4] {
-        let pass = self.pass as u64 | if self.includes_base { INCLUDES_BASE } else { 0 };
-        [self.from.main as u64, self.from.sub as u64, pass, self.min_dictionary]
-    }
-
-    /// `None` if a word is out of range.
-    pub(crate) fn decode([main, sub, pass, min_dictionary]: [u64; 4]) -> Option<Progress> {
-        let from = Revision::new(main.try_into().ok()?, sub.try_into().ok()?);
-        let includes_base = pass & INCLUDES_BASE != 0;
-        let pass = match pass & !INCLUDES_BASE {
-            0 => Pass::NewHistory,
-            1 => Pass::CompressingRewrite,
-            2 => Pass::DecompressingRewrite,
-            _ => return None,
-        };
-        (min_dictionary < u64::MAX).then_some(Progress { from, pass, includes_base, min_dictionary })
     }
 }

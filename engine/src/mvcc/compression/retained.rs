@@ -10,7 +10,7 @@ use base::threads::lock;
 use base::thresholds::crossed;
 use bytes::BytesMut;
 
-use super::dictionaries::DictionarySpans;
+use super::dictionary_cache::DictionarySpans;
 use crate::error::Error;
 use crate::mmap::{LINE_BYTES, prefetch_line};
 use crate::mvcc::Revision;

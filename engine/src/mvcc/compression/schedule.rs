@@ -8,19 +8,19 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::mutants::fault;
-use base::threads::CoreCount;
 use base::thresholds::crossed;
 
 use super::encoder::Encoder;
 use super::group::Group;
 use super::job::{PartitionDone, PartitionJob};
-use super::{Compression, Job, JobDone, MIN_VALUE_BYTES, Pass, Progress};
+use super::progress::{Pass, Progress};
+use super::{Compression, Job, JobDone, MIN_VALUE_BYTES};
 use crate::btree::DiskState;
 use crate::error::Error;
 use crate::limits::EXTENT_MIN_BYTES;
-use crate::mvcc::base::Recoded;
+use crate::mvcc::base::{Recoded, Sweep};
 use crate::mvcc::read::records::revision_of;
-use crate::mvcc::{Revision, Store};
+use crate::mvcc::{Revision, View, Working};
 use crate::schema;
 use crate::thresholds::MAX_JOB_BYTES;
 
@@ -37,13 +37,10 @@ const MAX_REPEATED_PASSES: u32 = 16;
 /// On a full disk, a job of a rewrite reads at most this fraction of the reserve.
 const RESERVE_DIVISOR: u64 = 16;
 
-/// Compression uses half of the cores, up to this many.
-const MAX_COMPRESSION_THREADS: usize = 4;
-
 /// Numbers the jobs of all stores, so that a store ignores the job of the store that it has replaced.
 static JOBS: AtomicU64 = AtomicU64::new(0);
 
-/// What has become of the dictionaries from before [`Store::rewrite_values`].
+/// What has become of the dictionaries from before [`Compressor::rewrite_values`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OldDictionaries {
     Deleted,
@@ -53,7 +50,7 @@ pub(crate) enum OldDictionaries {
     Kept,
 }
 
-/// The part of a rewrite that [`Store::replace_old_dictionaries`] has started.
+/// The part of a rewrite that [`Compressor::replace_old_dictionaries`] has started.
 #[derive(Clone, Copy, Default)]
 struct Replacement {
     /// Where it has last resumed after a lack of space, and whether it has passed a partition since then.
@@ -63,6 +60,9 @@ struct Replacement {
 }
 
 /// The writer's state of compression. By default it compresses nothing.
+///
+/// Its methods get the [`Working`] state, and some get the [`Sweep`]. The sweep rewrites the partitions of the base
+/// for the compressor, and has the state of an erasure's rate limit. New settings discard its running steps.
 #[derive(Default)]
 pub(crate) struct Compressor {
     settings: Option<Compression>,
@@ -165,18 +165,19 @@ impl Compressor {
     pub(crate) fn waiting_from(&self) -> Option<Revision> {
         (self.settings.is_some() && !self.was_useless).then_some(self.next)
     }
-}
 
-impl Store {
-    /// Sets what the writes of [`Store::begin_extents`] compress. A store that was just opened compresses nothing, and
-    /// reads what is compressed. If the store has no compressed value yet, its existing history is compressed too. An
-    /// interrupted rewrite resumes.
-    pub fn set_compression(&mut self, mut settings: Option<Compression>) {
+    /// See [`Store::set_compression`](crate::Store::set_compression).
+    pub(super) fn configure(
+        &mut self,
+        working: &Working,
+        sweep: &mut Sweep,
+        mut settings: Option<Compression>,
+    ) {
         let deferred =
-            settings.take_if(|settings| settings.waits_for_large_store && !self.needs_compression());
-        let Progress { from, pass, includes_base, min_dictionary } = self.state.progress;
-        let end = self.end_of_closed_extents();
-        let is_untouched = self.state.progress == Progress::NONE && !self.state.compressed;
+            settings.take_if(|settings| settings.waits_for_large_store && !working.needs_compression());
+        let Progress { from, pass, includes_base, min_dictionary } = working.state.progress;
+        let end = working.end_of_closed_extents();
+        let is_untouched = working.state.progress == Progress::NONE && !working.state.compressed;
         let rewrite_from = match (pass, &settings) {
             // The interrupted rewrite still matches the settings.
             (Pass::CompressingRewrite, Some(_)) | (Pass::DecompressingRewrite, None) => Some(from),
@@ -184,138 +185,127 @@ impl Store {
             (Pass::DecompressingRewrite, Some(_)) => Some(Revision::default()),
             (_, None) => None,
             (_, Some(new)) if is_untouched => {
-                let base_bytes = self.state.base.data_bytes;
-                (self.state.history_bytes + base_bytes >= new.min_batch_bytes as u64).then_some(from)
+                let base_bytes = working.state.base.data_bytes;
+                (working.state.history_bytes + base_bytes >= new.min_batch_bytes as u64).then_some(from)
             }
             // A long backlog must not delay the new history, which is still in memory.
-            (_, Some(_)) => self.has_whole_batch(from).then_some(from),
+            (_, Some(_)) => working.has_whole_batch(from).then_some(from),
         };
 
         let includes_base = includes_base || is_untouched || pass == Pass::DecompressingRewrite;
         // The id of a dictionary that a step has seen may get another content.
-        self.sweep.discard_running_steps();
-        self.compressor = Compressor {
+        sweep.discard_running_steps();
+        *self = Compressor {
             settings,
             deferred,
             base_from: (includes_base && rewrite_from.is_some()).then(Vec::new),
             next: if rewrite_from.is_some() { end } else { from.min(end) },
             rewrite: rewrite_from.map(|from| from..end),
             min_dictionary,
-            probes: (!self.state.compressed && pass == Pass::NewHistory).then_some(0),
+            probes: (!working.state.compressed && pass == Pass::NewHistory).then_some(0),
             ..Compressor::default()
         };
-        self.compressor.is_behind = self.has_enough_new_extents();
-    }
-
-    /// Whether compression saves reads from the device, or has done so before. It shrinks the store, which must not end it.
-    fn needs_compression(&self) -> bool {
-        self.state.compressed || self.tree.in_use_bytes() > self.tree.pager().process_memory() / 2
+        self.is_behind = self.has_enough_new_extents(working);
     }
 
     /// Starts the compression that has waited for a large store, if it is time.
-    pub(crate) fn start_deferred_compression(&mut self) {
-        if self.compressor.deferred.is_some() && self.needs_compression() {
-            let settings = self.compressor.deferred.take();
-            self.set_compression(settings);
+    pub(super) fn start_deferred(&mut self, working: &Working, sweep: &mut Sweep) {
+        if self.deferred.is_some() && working.needs_compression() {
+            let settings = self.deferred.take();
+            self.configure(working, sweep, settings);
         }
     }
 
-    /// Replaces the machine's count. [`Store::install`] keeps the setting.
-    pub fn set_cores(&mut self, cores: CoreCount) {
-        self.cores = cores;
+    /// Takes the settings of the store that [`Store::install`](crate::Store::install) has replaced.
+    pub(in crate::mvcc) fn inherit(&mut self, working: &Working, sweep: &mut Sweep, replaced: Compressor) {
+        self.configure(working, sweep, replaced.settings.or(replaced.deferred));
     }
 
-    /// The most threads on which a [`BackgroundWriter`](crate::BackgroundWriter) compresses, including its own.
-    pub fn compression_threads(&self) -> usize {
-        self.cores.half().min(MAX_COMPRESSION_THREADS)
-    }
-
-    /// Takes the settings of the store that [`Store::install`] has replaced.
-    pub(in crate::mvcc) fn inherit_compression(&mut self, replaced: Compressor) {
-        self.set_compression(replaced.settings.or(replaced.deferred));
-    }
-
-    /// Starts to store all values as the current settings say: compressed with new dictionaries, or plain. The writes
-    /// of [`Store::begin_extents`] do the work.
-    pub fn rewrite_values(&mut self) -> Result<(), Error> {
-        if self.compressor.settings.is_none() && !self.state.compressed {
+    /// See [`Store::rewrite_values`](crate::Store::rewrite_values).
+    pub(super) fn rewrite_values(&mut self, working: &mut Working) -> Result<(), Error> {
+        if self.settings.is_none() && !working.state.compressed {
             return Ok(());
         }
-        let min_dictionary = self.contents().newest_dictionary()? + 1;
+        let min_dictionary = working.contents().newest_dictionary()? + 1;
         // The open extent may continue one with compressed records.
-        self.close_tail()?;
+        working.close_tail()?;
 
-        let next = self.end_of_closed_extents();
-        let settings = self.compressor.settings.take();
+        let next = working.end_of_closed_extents();
+        let settings = self.settings.take();
         let rewrite = Some(Revision::default()..next);
         let base_from = Some(Vec::new());
-        self.compressor =
-            Compressor { settings, next, rewrite, base_from, min_dictionary, ..Compressor::default() };
-        self.save_progress();
+        *self = Compressor { settings, next, rewrite, base_from, min_dictionary, ..Compressor::default() };
+        self.save_progress(working);
         Ok(())
     }
 
-    /// Call it when the rewrite of [`Store::rewrite_values`] has stopped, after a checkpoint. If older dictionaries
+    /// Call it when the rewrite of [`Compressor::rewrite_values`] has stopped, after a checkpoint. If older dictionaries
     /// remain, the rewrite resumes in the reserve of a full disk, or passes again over the extents that it has missed.
-    pub(crate) fn replace_old_dictionaries(&mut self) -> Result<OldDictionaries, Error> {
+    pub(crate) fn replace_old_dictionaries(
+        &mut self,
+        working: &mut Working,
+    ) -> Result<OldDictionaries, Error> {
         let Replacement { resumed_at, has_passed_partition, repeated_passes } =
-            self.compressor.replacement.take().unwrap_or_default();
-        if !self.contents().has_dictionary_before(self.compressor.min_dictionary)? {
+            self.replacement.take().unwrap_or_default();
+        if !working.contents().has_dictionary_before(self.min_dictionary)? {
             return Ok(OldDictionaries::Deleted);
         }
-        let suspended = self.compressor.suspended;
+        let suspended = self.suspended;
         let is_stuck = suspended.is_some() && suspended == resumed_at && !has_passed_partition;
         if is_stuck || repeated_passes == MAX_REPEATED_PASSES {
             return Ok(OldDictionaries::Kept);
         }
 
-        self.close_tail()?;
+        working.close_tail()?;
         // A suspended pass resumes. Otherwise another one starts at the first extent.
         let repeated_passes = if suspended.is_some() { repeated_passes } else { repeated_passes + 1 };
-        self.compressor.replacement =
+        self.replacement =
             Some(Replacement { resumed_at: suspended, has_passed_partition: false, repeated_passes });
         if suspended.is_none() {
-            self.compressor.base_from = Some(Vec::new());
+            self.base_from = Some(Vec::new());
         }
-        self.compressor.rewrite = Some(suspended.unwrap_or_default()..self.end_of_closed_extents());
-        self.compressor.suspended = None;
+        self.rewrite = Some(suspended.unwrap_or_default()..working.end_of_closed_extents());
+        self.suspended = None;
         // The encoder has seen the values of the job that found no space, and would take them for repeats.
-        self.compressor.encoder = None;
+        self.encoder = None;
         Ok(OldDictionaries::Rewriting)
     }
 
     /// For a tool, which does not know which values must stay plain. Returns the position of the jobs.
-    pub(crate) fn compress_only_compressed_values(&mut self) -> Progress {
+    pub(crate) fn compress_only_compressed_values(
+        &mut self,
+        working: &Working,
+        sweep: &mut Sweep,
+    ) -> Progress {
         let settings = Compression { keeps_plain_values: true, ..Compression::except([""; 0]) };
-        self.set_compression(self.state.compressed.then_some(settings));
-        self.state.progress
+        self.configure(working, sweep, working.state.compressed.then_some(settings));
+        working.state.progress
     }
 
-    /// Lets the next start compress what was waiting before [`Store::compress_only_compressed_values`].
-    pub(crate) fn restore_progress(&mut self, before: Progress) {
-        if self.state.compressed && self.compressor.suspended.is_none() {
-            self.state.progress = Progress { min_dictionary: self.compressor.min_dictionary, ..before };
+    /// Lets the next start compress what was waiting before [`Compressor::compress_only_compressed_values`].
+    pub(crate) fn restore_progress(&self, working: &mut Working, before: Progress) {
+        if working.state.compressed && self.suspended.is_none() {
+            working.state.progress = Progress { min_dictionary: self.min_dictionary, ..before };
         }
     }
 
     /// Copies the position of the jobs into the state. A store without compressed values keeps only that of a requested
     /// or long rewrite, and its end, so that new values which do not compress cause no checkpoints.
-    pub(super) fn save_progress(&mut self) {
-        if let Some(progress) = self.progress_to_save() {
-            self.state.progress = progress;
+    pub(super) fn save_progress(&self, working: &mut Working) {
+        if let Some(progress) = self.progress_to_save(working) {
+            working.state.progress = progress;
         }
     }
 
     /// `None` if the stored position stays as it is.
-    fn progress_to_save(&self) -> Option<Progress> {
-        let Compressor { settings, next, rewrite, base_from, suspended, min_dictionary, probes, .. } =
-            &self.compressor;
+    fn progress_to_save(&self, working: &Working) -> Option<Progress> {
+        let Compressor { settings, next, rewrite, base_from, suspended, min_dictionary, probes, .. } = self;
         // A restart begins again with the first partition, and changes none that is rewritten.
         let includes_base = base_from.is_some() && (probes.is_none() || settings.is_none());
         let at = |from, pass| Some(Progress { from, pass, includes_base, min_dictionary: *min_dictionary });
         let rewrite_from =
             rewrite.as_ref().map(|range| range.start).or(*suspended).or(includes_base.then_some(*next));
-        let has_compressed = self.state.compressed;
+        let has_compressed = working.state.compressed;
 
         if settings.is_none() {
             return match rewrite_from {
@@ -326,7 +316,7 @@ impl Store {
         }
 
         let is_requested_or_long = probes.is_none_or(|jobs| jobs >= MAX_PROBES);
-        let has_stored_rewrite = self.state.progress.pass == Pass::CompressingRewrite;
+        let has_stored_rewrite = working.state.progress.pass == Pass::CompressingRewrite;
         match rewrite_from {
             Some(from) if has_compressed || is_requested_or_long => at(from, Pass::CompressingRewrite),
             None if has_compressed || has_stored_rewrite => at(*next, Pass::NewHistory),
@@ -335,57 +325,305 @@ impl Store {
     }
 
     /// Call it when new history has reached the file without waiting for compression.
-    pub(in crate::mvcc) fn compress_stored_history(&mut self) {
-        if self.compressor.settings.is_none() {
+    pub(in crate::mvcc) fn compress_stored_history(&mut self, working: &Working) {
+        if self.settings.is_none() {
             return;
         }
         // A long backlog must not delay the next history, which will be in memory. So a rewrite takes it.
-        let next = self.compressor.next;
-        if self.compressor.suspended.is_none() && self.has_whole_batch(next) {
+        let next = self.next;
+        if self.suspended.is_none() && working.has_whole_batch(next) {
             crossed!(MAX_JOB_BYTES);
-            let start = self.compressor.rewrite.as_ref().map_or(next, |range| range.start);
-            let end = self.end_of_closed_extents();
-            self.compressor.rewrite = Some(start..end);
-            self.compressor.next = end;
+            let start = self.rewrite.as_ref().map_or(next, |range| range.start);
+            let end = working.end_of_closed_extents();
+            self.rewrite = Some(start..end);
+            self.next = end;
         }
-        self.compressor.is_behind = self.has_enough_new_extents();
+        self.is_behind = self.has_enough_new_extents(working);
     }
 
     /// Call it when a checkpoint has freed its pages.
-    pub(crate) fn resume_compression(&mut self) {
-        self.compressor.awaits_checkpoint = false;
+    pub(crate) fn resume(&mut self) {
+        self.awaits_checkpoint = false;
     }
 
     /// Whether a job is due even if no extents wait to be written. On a full disk it may make room.
-    pub(crate) fn is_compression_due(&self) -> bool {
-        if self.compressor.is_behind || (self.is_rewriting_values() && !self.sweep.is_erasure_paused) {
+    pub(crate) fn is_due(&self, working: &Working, sweep: &Sweep) -> bool {
+        if self.is_behind || (self.is_rewriting() && !sweep.is_erasure_paused) {
             return true;
         }
-        !self.tree.disk_state().can_grow()
-            && !self.compressor.awaits_checkpoint
-            && self.has_enough_new_extents()
+        !working.tree.disk_state().can_grow()
+            && !self.awaits_checkpoint
+            && self.has_enough_new_extents(working)
     }
 
-    /// Whether compression has a backlog, which it processes even if no write follows. Cheap.
-    pub fn has_compression_backlog(&self) -> bool {
-        self.compressor.running.is_some() || self.compressor.is_behind || self.is_rewriting_values()
+    pub(super) fn has_backlog(&self) -> bool {
+        self.running.is_some() || self.is_behind || self.is_rewriting()
     }
 
-    /// Whether values from before [`Store::set_compression`] or [`Store::rewrite_values`] remain to be visited.
-    pub fn is_rewriting_values(&self) -> bool {
-        let Compressor { rewrite, base_from, suspended, .. } = &self.compressor;
+    pub(super) fn is_rewriting(&self) -> bool {
+        let Compressor { rewrite, base_from, suspended, .. } = self;
         rewrite.is_some() || (base_from.is_some() && suspended.is_none())
     }
 
     /// The key of the partition that a job is rewriting. On a full disk that job may be lost, so it does not count.
-    pub(in crate::mvcc) fn partition_in_compression(&self) -> Option<&[u8]> {
-        let partition = self.compressor.running.as_ref()?.partition.as_deref();
-        partition.filter(|_| self.is_rewriting_values() && self.tree.disk_state().can_grow())
+    pub(in crate::mvcc) fn busy_partition(&self, working: &Working) -> Option<&[u8]> {
+        let partition = self.running.as_ref()?.partition.as_deref();
+        partition.filter(|_| self.is_rewriting() && working.tree.disk_state().can_grow())
     }
 
-    /// The bytes that compression saves in the records that [`Store::data_bytes`] counts. Cheap.
-    pub fn saved_bytes(&self) -> u64 {
-        self.state.saved_bytes.saturating_add(self.state.base.saved_bytes)
+    /// The new extents, if they are enough for a job. While the file lacks its reserve, jobs and checkpoints alternate.
+    fn new_extents(&self, working: &Working, max_bytes: usize) -> Option<Vec<Revision>> {
+        let settings = self.settings.as_ref()?;
+        if working.tree.disk_state() == DiskState::Full && self.awaits_checkpoint {
+            return None;
+        }
+        let min_bytes = settings.min_batch_bytes.max(1);
+        let (keys, bytes) = working.extents_in(self.next..Revision::END, max_bytes.max(min_bytes)).ok()?;
+        (bytes >= min_bytes).then_some(keys)
+    }
+
+    fn has_enough_new_extents(&self, working: &Working) -> bool {
+        self.new_extents(working, 0).is_some()
+    }
+
+    pub(super) fn has_values_to_compress(&self, working: &Working) -> bool {
+        !self.was_useless && self.has_enough_new_extents(working)
+    }
+
+    /// Starts a job of about `bytes` bytes if one is due. It replaces any job in progress.
+    /// `view` must show the working state.
+    pub(super) fn begin_job(
+        &mut self,
+        working: &Working,
+        sweep: &mut Sweep,
+        bytes: usize,
+        max_threads: usize,
+        view: impl Fn() -> View,
+    ) -> Option<Job> {
+        let max_bytes = bytes.clamp(1, MAX_JOB_BYTES.get());
+        if working.tree.check_usable().is_err() {
+            return None;
+        }
+
+        // New history is first, because it is still in memory.
+        self.is_behind = false;
+        // While nothing compresses, a job only probes a sample. So it keeps up with an early write of any size.
+        let probed_bytes = if self.was_useless { bytes.max(1) } else { max_bytes };
+        let new_extents = self.new_extents(working, probed_bytes);
+        let is_rewrite = new_extents.is_none();
+        if is_rewrite && sweep.is_erasure_paused {
+            return None;
+        }
+        let (extents, partition) = match new_extents.or_else(|| self.extents_to_rewrite(working, max_bytes)) {
+            Some(extents) => (extents, None),
+            None => (Vec::new(), Some(self.partition_to_rewrite(working, sweep, &view)?)),
+        };
+        if is_rewrite {
+            sweep.count_erasure_step();
+        }
+        self.awaits_checkpoint = !working.tree.disk_state().can_grow();
+        let number = JOBS.fetch_add(1, Ordering::Relaxed);
+        let [first, last] =
+            [extents.first(), extents.last()].map(|key| key.copied().unwrap_or(Revision::END));
+        let (partition, start) = partition.unzip();
+        self.running = Some(Running {
+            number,
+            is_rewrite,
+            changed: Vec::new(),
+            extents: first..=last,
+            partition: start,
+        });
+
+        let encoder = self.encoder.take();
+        let Compressor { settings, min_dictionary, replacement, .. } = self;
+        Some(Job {
+            number,
+            view: view(),
+            max_bytes: max_bytes.max(settings.as_ref().map_or(0, |settings| settings.min_batch_bytes)),
+            settings: settings.clone(),
+            extents,
+            partition,
+            only_short_from: self.only_short_from.unwrap_or(Revision::END),
+            min_dictionary: (*min_dictionary).max(1),
+            is_rewrite,
+            only_old_dictionaries: is_rewrite && replacement.is_some_and(|part| part.repeated_passes > 0),
+            encoder,
+            max_threads,
+            may_spawn: false,
+        })
+    }
+
+    /// Ends the rewrite if nothing remains, or if the disk has no space for a second copy of the extents.
+    fn extents_to_rewrite(&mut self, working: &Working, mut max_bytes: usize) -> Option<Vec<Revision>> {
+        let range = self.rewrite.take()?;
+        if !working.tree.disk_state().can_grow() {
+            if !self.may_use_reserve() {
+                self.suspended = Some(range.start);
+                return None;
+            }
+            let share_of_reserve = working.tree.reserve_bytes() / RESERVE_DIVISOR;
+            max_bytes = usize::try_from(share_of_reserve).unwrap_or(max_bytes).clamp(1, max_bytes);
+        }
+
+        let (extents, _) = working.extents_in(range.clone(), max_bytes).ok()?;
+        if extents.is_empty() {
+            return None;
+        }
+        self.rewrite = Some(range);
+        Some(extents)
+    }
+
+    /// The job for the next partition of a rewrite that has passed the extents, and that partition's key.
+    fn partition_to_rewrite(
+        &mut self,
+        working: &Working,
+        sweep: &mut Sweep,
+        view: impl Fn() -> View,
+    ) -> Option<(PartitionJob, Vec<u8>)> {
+        let from = self.base_from.clone().filter(|_| self.suspended.is_none())?;
+        if !working.tree.disk_state().can_grow() && !self.may_use_reserve() {
+            self.suspended = Some(self.next);
+            return None;
+        }
+        // An error means a bad page, which ends the next step of maintenance.
+        let (step, start) =
+            sweep.begin_recoding(working, &from, view).inspect_err(|_| self.base_from = None).ok()?;
+        Some((PartitionJob { step, from }, start))
+    }
+
+    /// Replaces the runs of a partition, whose values may name the dictionary of this id and `content`.
+    fn adopt_partition(
+        &mut self,
+        working: &mut Working,
+        sweep: &mut Sweep,
+        done: PartitionDone,
+        dictionary: u64,
+        content: &[u8],
+    ) -> Result<(), Error> {
+        let PartitionDone { swept, next, uses_dictionary } = done;
+        let recoded = sweep.end_recoding(working, self, swept, |working| {
+            let stored_len = working.contents().trusting().dictionary(dictionary)?.map(<[u8]>::len);
+            if uses_dictionary && stored_len != Some(content.len()) {
+                working.put_dictionary(dictionary, content)?;
+            }
+            Ok(())
+        })?;
+
+        match recoded {
+            Recoded::Stale => {}
+            Recoded::LacksRoom => self.suspended = Some(self.next),
+            Recoded::Installed | Recoded::Unchanged => {
+                self.probes = self.probes.filter(|_| !uses_dictionary).map(|jobs| jobs + 1);
+                // A rewrite that nobody requested does not read all of a base that has nothing to compress.
+                self.base_from = next.filter(|_| self.probes.is_none_or(|jobs| jobs < MAX_PROBES));
+                self.replacement.iter_mut().for_each(|part| part.has_passed_partition = true);
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces extents with the results of the job. Ignores any job but the last one.
+    pub(super) fn end_job(
+        &mut self,
+        working: &mut Working,
+        sweep: &mut Sweep,
+        done: JobDone,
+    ) -> Result<(), Error> {
+        let JobDone { number, last, groups, partition, dictionary, encoder } = done;
+        let Some(job) = self.running.take_if(|running| running.number == number) else {
+            return Ok(());
+        };
+        let content = encoder.as_ref().map_or(&[][..], |encoder| encoder.dictionary());
+        if let Some(partition) = partition {
+            self.adopt_partition(working, sweep, partition, dictionary, content)?;
+        } else {
+            self.note_result(&job, &groups);
+            let adoption = self.adopt_groups(working, &job, groups, dictionary, content)?;
+            self.plan_next_job(working, &job, last, &adoption);
+        }
+        self.encoder = encoder;
+
+        // A rewrite ends when its range has no extent left.
+        if job.is_rewrite
+            && let Some(range) = self.rewrite.clone()
+        {
+            let (remaining, _) = working.extents_in(range, 1)?;
+            if remaining.is_empty() {
+                self.rewrite = None;
+            }
+        }
+        self.is_behind = self.settings.is_some() && working.has_whole_batch(self.next);
+        self.save_progress(working);
+        Ok(())
+    }
+
+    /// Replaces the extents of those `groups` that are still valid and fit into the file. They were compressed with the
+    /// dictionary of this id and `content`.
+    fn adopt_groups(
+        &mut self,
+        working: &mut Working,
+        job: &Running,
+        groups: Vec<Group>,
+        dictionary: u64,
+        content: &[u8],
+    ) -> Result<Adoption, Error> {
+        let mut adoption = Adoption::default();
+        for group in groups {
+            let is_stale = job.changed.iter().any(|first| group.removes(*first));
+            fault!(EngineFault::StaleCompressionAdopted, let is_stale = false);
+            if is_stale {
+                adoption.has_stale_group = true;
+                continue;
+            }
+
+            // A dictionary only grows, so its length tells whether it is current. Compaction may also have deleted it.
+            let stored_len = working.contents().trusting().dictionary(dictionary)?.map(<[u8]>::len);
+            let stores_dictionary = group.uses_dictionary && stored_len != Some(content.len());
+            fault!(EngineFault::DictionaryNotStored, let stores_dictionary = stores_dictionary && stored_len.is_none());
+            let dictionary_bytes = if stores_dictionary { content.len() } else { 0 };
+            if !self.has_room_for(working, &group, dictionary_bytes)? {
+                adoption.lacks_room = true;
+                if job.is_rewrite {
+                    break;
+                }
+                continue;
+            }
+
+            if stores_dictionary {
+                working.put_dictionary(dictionary, content)?;
+            }
+            self.replace(working, &group)?;
+            adoption.has_adopted = true;
+        }
+        Ok(adoption)
+    }
+
+    /// Decides whether the next job repeats the extents of `job`, or continues after the revision `last`.
+    fn plan_next_job(&mut self, working: &Working, job: &Running, last: Revision, adoption: &Adoption) {
+        // There may be room after the dirty pages are written, so the job is repeated once.
+        let repeats_for_room = adoption.lacks_room
+            && !adoption.has_adopted
+            && self.retries == 0
+            && working.tree.disk_state() == DiskState::Full
+            && working.tree.dirty_bytes() > 0;
+        self.awaits_checkpoint = repeats_for_room || (adoption.has_adopted && self.awaits_checkpoint);
+        self.retries += 1;
+
+        if job.is_rewrite && adoption.lacks_room {
+            self.suspended = self.rewrite.take().map(|range| range.start);
+            return;
+        }
+        let repeats_stale_groups = job.is_rewrite && adoption.has_stale_group && self.retries <= MAX_RETRIES;
+        if !repeats_for_room && !repeats_stale_groups {
+            self.advance(job, last);
+        }
+    }
+}
+
+impl Working {
+    /// Whether compression saves reads from the device, or has done so before. It shrinks the store, which must not end it.
+    fn needs_compression(&self) -> bool {
+        self.state.compressed || self.tree.in_use_bytes() > self.tree.pager().process_memory() / 2
     }
 
     fn end_of_closed_extents(&self) -> Revision {
@@ -419,235 +657,5 @@ impl Store {
             bytes += len;
         }
         Ok((keys, bytes))
-    }
-
-    /// The new extents, if they are enough for a job. While the file lacks its reserve, jobs and checkpoints alternate.
-    fn new_extents(&self, max_bytes: usize) -> Option<Vec<Revision>> {
-        let settings = self.compressor.settings.as_ref()?;
-        if self.tree.disk_state() == DiskState::Full && self.compressor.awaits_checkpoint {
-            return None;
-        }
-        let min_bytes = settings.min_batch_bytes.max(1);
-        let (keys, bytes) =
-            self.extents_in(self.compressor.next..Revision::END, max_bytes.max(min_bytes)).ok()?;
-        (bytes >= min_bytes).then_some(keys)
-    }
-
-    fn has_enough_new_extents(&self) -> bool {
-        self.new_extents(0).is_some()
-    }
-
-    /// Whether a job would probably shrink what the next checkpoint writes.
-    pub fn has_values_to_compress(&self) -> bool {
-        !self.compressor.was_useless && self.has_enough_new_extents()
-    }
-
-    /// Starts a job of about `bytes` bytes on the published state, if one is due. It replaces any job in progress.
-    pub(crate) fn begin_compression(&mut self, bytes: usize) -> Option<Job> {
-        let max_bytes = bytes.clamp(1, MAX_JOB_BYTES.get());
-        if !self.is_published() || self.tree.check_usable().is_err() {
-            return None;
-        }
-
-        // New history is first, because it is still in memory.
-        self.compressor.is_behind = false;
-        // While nothing compresses, a job only probes a sample. So it keeps up with an early write of any size.
-        let probed_bytes = if self.compressor.was_useless { bytes.max(1) } else { max_bytes };
-        let new_extents = self.new_extents(probed_bytes);
-        let is_rewrite = new_extents.is_none();
-        if is_rewrite && self.sweep.is_erasure_paused {
-            return None;
-        }
-        let (extents, partition) = match new_extents.or_else(|| self.extents_to_rewrite(max_bytes)) {
-            Some(extents) => (extents, None),
-            None => (Vec::new(), Some(self.partition_to_rewrite()?)),
-        };
-        if is_rewrite {
-            self.count_erasure_step();
-        }
-        self.compressor.awaits_checkpoint = !self.tree.disk_state().can_grow();
-        let number = JOBS.fetch_add(1, Ordering::Relaxed);
-        let [first, last] =
-            [extents.first(), extents.last()].map(|key| key.copied().unwrap_or(Revision::END));
-        let (partition, start) = partition.unzip();
-        self.compressor.running = Some(Running {
-            number,
-            is_rewrite,
-            changed: Vec::new(),
-            extents: first..=last,
-            partition: start,
-        });
-
-        let encoder = self.compressor.encoder.take();
-        let Compressor { settings, min_dictionary, replacement, .. } = &self.compressor;
-        Some(Job {
-            number,
-            view: self.reader().view(),
-            max_bytes: max_bytes.max(settings.as_ref().map_or(0, |settings| settings.min_batch_bytes)),
-            settings: settings.clone(),
-            extents,
-            partition,
-            only_short_from: self.compressor.only_short_from.unwrap_or(Revision::END),
-            min_dictionary: (*min_dictionary).max(1),
-            is_rewrite,
-            only_old_dictionaries: is_rewrite && replacement.is_some_and(|part| part.repeated_passes > 0),
-            encoder,
-            max_threads: self.compression_threads(),
-            may_spawn: false,
-        })
-    }
-
-    /// Ends the rewrite if nothing remains, or if the disk has no space for a second copy of the extents.
-    fn extents_to_rewrite(&mut self, mut max_bytes: usize) -> Option<Vec<Revision>> {
-        let range = self.compressor.rewrite.take()?;
-        if !self.tree.disk_state().can_grow() {
-            if !self.compressor.may_use_reserve() {
-                self.compressor.suspended = Some(range.start);
-                return None;
-            }
-            let share_of_reserve = self.tree.reserve_bytes() / RESERVE_DIVISOR;
-            max_bytes = usize::try_from(share_of_reserve).unwrap_or(max_bytes).clamp(1, max_bytes);
-        }
-
-        let (extents, _) = self.extents_in(range.clone(), max_bytes).ok()?;
-        if extents.is_empty() {
-            return None;
-        }
-        self.compressor.rewrite = Some(range);
-        Some(extents)
-    }
-
-    /// The job for the next partition of a rewrite that has passed the extents, and that partition's key.
-    fn partition_to_rewrite(&mut self) -> Option<(PartitionJob, Vec<u8>)> {
-        let from = self.compressor.base_from.clone().filter(|_| self.compressor.suspended.is_none())?;
-        if !self.tree.disk_state().can_grow() && !self.compressor.may_use_reserve() {
-            self.compressor.suspended = Some(self.compressor.next);
-            return None;
-        }
-        // An error means a bad page, which ends the next step of maintenance.
-        let (step, start) =
-            self.begin_recoding(&from).inspect_err(|_| self.compressor.base_from = None).ok()?;
-        Some((PartitionJob { step, from }, start))
-    }
-
-    /// Replaces the runs of a partition, whose values may name the dictionary of this id and `content`.
-    fn adopt_partition(&mut self, done: PartitionDone, dictionary: u64, content: &[u8]) -> Result<(), Error> {
-        let PartitionDone { swept, next, uses_dictionary } = done;
-        let recoded = self.end_recoding(swept, |store| {
-            let stored_len = store.contents().trusting().dictionary(dictionary)?.map(<[u8]>::len);
-            if uses_dictionary && stored_len != Some(content.len()) {
-                store.put_dictionary(dictionary, content)?;
-            }
-            Ok(())
-        })?;
-
-        let compressor = &mut self.compressor;
-        match recoded {
-            Recoded::Stale => {}
-            Recoded::LacksRoom => compressor.suspended = Some(compressor.next),
-            Recoded::Installed | Recoded::Unchanged => {
-                compressor.probes = compressor.probes.filter(|_| !uses_dictionary).map(|jobs| jobs + 1);
-                // A rewrite that nobody requested does not read all of a base that has nothing to compress.
-                compressor.base_from =
-                    next.filter(|_| compressor.probes.is_none_or(|jobs| jobs < MAX_PROBES));
-                compressor.replacement.iter_mut().for_each(|part| part.has_passed_partition = true);
-            }
-        }
-        Ok(())
-    }
-
-    /// Replaces extents with the results of the job. Ignores any job but the last one.
-    pub(crate) fn end_compression(&mut self, done: JobDone) -> Result<(), Error> {
-        let JobDone { number, last, groups, partition, dictionary, encoder } = done;
-        let Some(job) = self.compressor.running.take_if(|running| running.number == number) else {
-            return Ok(());
-        };
-        let content = encoder.as_ref().map_or(&[][..], |encoder| encoder.dictionary());
-        if let Some(partition) = partition {
-            self.adopt_partition(partition, dictionary, content)?;
-        } else {
-            self.compressor.note_result(&job, &groups);
-            let adoption = self.adopt_groups(&job, groups, dictionary, content)?;
-            self.plan_next_job(&job, last, &adoption);
-        }
-        self.compressor.encoder = encoder;
-
-        // A rewrite ends when its range has no extent left.
-        if job.is_rewrite
-            && let Some(range) = self.compressor.rewrite.clone()
-        {
-            let (remaining, _) = self.extents_in(range, 1)?;
-            if remaining.is_empty() {
-                self.compressor.rewrite = None;
-            }
-        }
-        self.compressor.is_behind =
-            self.compressor.settings.is_some() && self.has_whole_batch(self.compressor.next);
-        self.save_progress();
-        Ok(())
-    }
-
-    /// Replaces the extents of those `groups` that are still valid and fit into the file. They were compressed with the
-    /// dictionary of this id and `content`.
-    fn adopt_groups(
-        &mut self,
-        job: &Running,
-        groups: Vec<Group>,
-        dictionary: u64,
-        content: &[u8],
-    ) -> Result<Adoption, Error> {
-        let mut adoption = Adoption::default();
-        for group in groups {
-            let is_stale = job.changed.iter().any(|first| group.removes(*first));
-            fault!(EngineFault::StaleCompressionAdopted, let is_stale = false);
-            if is_stale {
-                adoption.has_stale_group = true;
-                continue;
-            }
-
-            // A dictionary only grows, so its length tells whether it is current. Compaction may also have deleted it.
-            let stored_len = self.contents().trusting().dictionary(dictionary)?.map(<[u8]>::len);
-            let stores_dictionary = group.uses_dictionary && stored_len != Some(content.len());
-            fault!(EngineFault::DictionaryNotStored, let stores_dictionary = stores_dictionary && stored_len.is_none());
-            let dictionary_bytes = if stores_dictionary { content.len() } else { 0 };
-            if !self.has_room_for(&group, dictionary_bytes)? {
-                adoption.lacks_room = true;
-                if job.is_rewrite {
-                    break;
-                }
-                continue;
-            }
-
-            if stores_dictionary {
-                self.put_dictionary(dictionary, content)?;
-            }
-            self.replace(&group)?;
-            adoption.has_adopted = true;
-        }
-        Ok(adoption)
-    }
-
-    /// Decides whether the next job repeats the extents of `job`, or continues after the revision `last`.
-    fn plan_next_job(&mut self, job: &Running, last: Revision, adoption: &Adoption) {
-        let compressor = &mut self.compressor;
-        // There may be room after the dirty pages are written, so the job is repeated once.
-        let repeats_for_room = adoption.lacks_room
-            && !adoption.has_adopted
-            && compressor.retries == 0
-            && self.tree.disk_state() == DiskState::Full
-            && self.tree.dirty_bytes() > 0;
-        compressor.awaits_checkpoint =
-            repeats_for_room || (adoption.has_adopted && compressor.awaits_checkpoint);
-        compressor.retries += 1;
-
-        if job.is_rewrite && adoption.lacks_room {
-            compressor.suspended = compressor.rewrite.take().map(|range| range.start);
-            return;
-        }
-        let repeats_stale_groups =
-            job.is_rewrite && adoption.has_stale_group && compressor.retries <= MAX_RETRIES;
-        if !repeats_for_room && !repeats_stale_groups {
-            compressor.advance(job, last);
-        }
     }
 }

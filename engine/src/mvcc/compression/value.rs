@@ -19,7 +19,7 @@ use base::thresholds::crossed;
 use bytes::BufMut;
 use zstd_safe::{CCtx, DCtx};
 
-use super::dictionaries::LastDictionary;
+use super::dictionary_cache::LastDictionary;
 use super::encoder::Encoder;
 use super::sequences;
 use crate::error::Error;

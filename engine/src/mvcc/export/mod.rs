@@ -1,6 +1,8 @@
 //! The whole history as a stream: for snapshots, backups and hashes, and back into a store.
 
+mod bump;
 pub(super) mod copied_records;
+mod crc;
 pub(super) mod etcd_records;
 pub(super) mod hash;
 mod old_states;

@@ -11,7 +11,7 @@ use super::long_keys::{LabelPosition, MAX_SHORT_KEY_BYTES, labeled};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::inconsistencies::inconsistent;
-use crate::mvcc::{Store, Write};
+use crate::mvcc::{Working, Write};
 use crate::schema::{self, Bucket};
 
 /// Bytes of a label in a tree key, big endian.
@@ -63,18 +63,18 @@ impl Write<'_> {
             None => {
                 // Relabeling changes several entries, so a failure in between must abandon the store.
                 self.begin_change()?;
-                self.store.relabel(schema::KEYS, &key[..MAX_SHORT_KEY_BYTES], below)?;
+                self.store.working.relabel(schema::KEYS, &key[..MAX_SHORT_KEY_BYTES], below)?;
                 let LabelPosition { below, above, .. } = self.store.contents().find_label(key)?;
                 let no_gap = || inconsistent(format_args!("no free label between {below} and {above}"));
                 between(below, above).ok_or_else(no_gap)?
             }
         };
-        self.store.state.long_keys = true;
+        self.store.working.state.long_keys = true;
         Ok(labeled(key, label))
     }
 }
 
-impl Store {
+impl Working {
     /// Spreads out the labels near `around`, among the keys with the prefix `start`.
     pub(in crate::mvcc) fn relabel(
         &mut self,
@@ -151,7 +151,7 @@ mod tests {
 
     use super::*;
     use crate::tests::memory_file;
-    use crate::{KeyRange, Options};
+    use crate::{KeyRange, Options, Store};
 
     const KEYS: u32 = 600;
 
@@ -162,6 +162,7 @@ mod tests {
     /// Labels by the number of their key.
     fn labels(store: &Store) -> BTreeMap<u32, u64> {
         let entries = store
+            .working
             .labels(schema::KEYS, &key(0)[..MAX_SHORT_KEY_BYTES], NONE_BELOW, NONE_ABOVE, usize::MAX)
             .unwrap();
         let contents = store.contents();

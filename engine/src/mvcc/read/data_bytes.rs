@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::mvcc::layout::extent::{DIR_ENTRY_BYTES, EXTENT_HEADER_BYTES};
 use crate::mvcc::layout::record::Record;
 use crate::mvcc::layout::state::State;
-use crate::mvcc::{Contents, Revision, Store};
+use crate::mvcc::{Contents, Revision, Store, Working};
 use crate::schema;
 
 /// The bytes that a lease counts: a little less than it takes in etcd's file.
@@ -50,7 +50,7 @@ impl Recent {
     }
 }
 
-impl Store {
+impl Working {
     /// Counts the extents that begin after the compact revision, while no value is compressed. Reads one page per
     /// hundred extents.
     pub(in crate::mvcc) fn count_recent(&self) -> Result<Recent, Error> {
@@ -76,11 +76,13 @@ impl Store {
         }
         Ok(recent)
     }
+}
 
+impl Store {
     /// Bytes of the leases and of the records that compaction has not dropped, published or not, before compression.
     /// etcd's file needs more than this for the same data. Cheap.
     pub fn data_bytes(&self) -> u64 {
-        data_bytes(&self.state, self.tree.bucket(schema::LEASE).root.count)
+        data_bytes(&self.working.state, self.working.tree.bucket(schema::LEASE).root.count)
     }
 }
 
@@ -239,7 +241,7 @@ mod tests {
             assert!((bytes..bytes + 33 * records).contains(&counted), "round {round}: {counted} for {bytes}");
 
             // The oldest releases store zero.
-            store.state.history_bytes = 0;
+            store.working.state.history_bytes = 0;
             store.upgrade().unwrap();
             assert_eq!(store.data_bytes(), counted, "round {round}");
             assert_eq!(store.reader().view().data_bytes(), counted, "round {round}");

@@ -198,7 +198,7 @@ mod tests {
         let mut write = store.begin();
         write.put(key, value, 0).unwrap();
         write.finish().unwrap();
-        StoredHead::decode(store.tree.get(schema::KEYS, key).unwrap().unwrap()).unwrap()
+        StoredHead::decode(store.working.tree.get(schema::KEYS, key).unwrap().unwrap()).unwrap()
     }
 
     fn checkpoint(store: &mut Store) {
@@ -228,7 +228,7 @@ mod tests {
         for location in locations {
             let mut bytes = Vec::new();
             StoredHead { location, ..newest }.encode(&mut bytes);
-            store.tree.put(schema::KEYS, b"a", &bytes, Weight::Live).unwrap();
+            store.working.tree.put(schema::KEYS, b"a", &bytes, Weight::Live).unwrap();
             let contents = store.contents();
             let alone = contents.get(b"a", 0).unwrap().unwrap().record();
             assert!(matches!(alone, Err(Error::Inconsistent { .. })), "{location:?}: {alone:?}");
@@ -242,7 +242,7 @@ mod tests {
         }
         let mut bytes = Vec::new();
         newest.encode(&mut bytes);
-        store.tree.put(schema::KEYS, b"a", &bytes, Weight::Live).unwrap();
+        store.working.tree.put(schema::KEYS, b"a", &bytes, Weight::Live).unwrap();
         assert_eq!(store.contents().audit().unwrap(), [""; 0]);
     }
 

@@ -11,13 +11,13 @@
 //! only permitted error is that an extent written ahead of its checkpoint is lost. Lack of space is no failure: the
 //! script continues if the file cannot grow, or if its free pages cannot be written.
 //!
+//! The other faults have these criteria:
+//!
+//! - After a kill, a restart and then a power cut, the store is never older than the state that the restart opened.
+//! - After a failed write or sync, the store rejects every change, and the file opens as after a power cut.
+//! - After corruption, a full read returns a typed error or the stored data, and `check` reports the corruption.
+//!
 //! The library's `power_cuts.rs` and `disk_faults.rs` test the store together with the log.
-
-// The other faults have these criteria:
-//
-// - After a kill, a restart and then a power cut, the store is never older than the state that the restart opened.
-// - After a failed write or sync, the store rejects every change, and the file opens as after a power cut.
-// - After corruption, a full read returns a typed error or the stored data, and `check` reports the corruption.
 
 mod corruption;
 mod disk_failures;

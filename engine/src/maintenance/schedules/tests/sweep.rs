@@ -50,7 +50,7 @@ fn assert_history_levels_off(is_sweep_slow: bool) -> u32 {
     for batch in 0..BATCHES {
         fixture.update_and_compact(rng);
         let peak = &mut peaks[2 * batch / BATCHES];
-        *peak = fixture.store.state.history_bytes.max(*peak);
+        *peak = fixture.store.working.state.history_bytes.max(*peak);
 
         // The writes never rest for long enough to count as idle.
         fixture.now += Duration::from_millis(10);
@@ -91,10 +91,11 @@ fn without_writes_the_sweep_finishes_and_then_does_nothing() {
     let hash = fixture.hash();
     fixture.until_idle();
     assert!(!fixture.store.compaction_pending() && fixture.store.is_checkpointed());
-    assert_eq!((fixture.store.unswept_bytes(), fixture.store.tree.has_lent_pages()), (0, false));
+    assert_eq!((fixture.store.unswept_bytes(), fixture.store.working.tree.has_lent_pages()), (0, false));
 
-    let work =
-        |fixture: &Fixture| (fixture.sweeps, fixture.transferred_bytes, fixture.store.tree.generation());
+    let work = |fixture: &Fixture| {
+        (fixture.sweeps, fixture.transferred_bytes, fixture.store.working.tree.generation())
+    };
     let before = work(&fixture);
     for _ in 0..100 {
         fixture.now += Duration::from_secs(60);
@@ -142,10 +143,10 @@ fn the_sweep_takes_over_at_every_point_of_the_compaction_of_an_earlier_release()
         earlier.filled().compacting().store.close_as_earlier_release(scanned as i64).unwrap();
 
         let mut fixture = Fixture { store: open(), ..Fixture::empty(CheckpointPolicy::default(), TICK) };
-        assert_eq!(fixture.store.state.dropped_bytes > 0, has_dropped);
+        assert_eq!(fixture.store.working.state.dropped_bytes > 0, has_dropped);
         hashes.push(fixture.hash());
         fixture.until_idle();
-        let state = fixture.store.state;
+        let state = fixture.store.working.state;
         assert!(
             !fixture.store.compaction_pending() && state.dropped_bytes == 0 && state.history_bytes < 1 << 10
         );

@@ -15,17 +15,17 @@ impl Store {
     /// Closes a store whose sweep has not begun, and leaves its file as such a release would. That release's compaction
     /// has scanned the records below the revision `scanned`. With 0 only the state changes, which needs no room.
     pub fn close_as_earlier_release(mut self, scanned: i64) -> Result<(), Error> {
-        assert_eq!(self.tree.bucket(schema::PARTITIONS).root.count, 0, "the sweep has begun");
-        let scan = Revision::new(scanned.clamp(0, self.state.compact + 1), 0);
-        self.close_tail()?;
+        assert_eq!(self.working.tree.bucket(schema::PARTITIONS).root.count, 0, "the sweep has begun");
+        let scan = Revision::new(scanned.clamp(0, self.working.state.compact + 1), 0);
+        self.working.close_tail()?;
         let obsolete = self.scan_for_obsolete_records(scan)?;
         self.forge_heads(scan, &obsolete)?;
         self.drop_records(&obsolete)?;
         self.checkpoint_now()?;
 
-        self.tree.set_meta(self.earlier_meta(scan));
-        drop(self.tree.publish());
-        self.tree.begin_checkpoint().expect("the meta has changed").run(&mut |_| ()).map(drop)
+        self.working.tree.set_meta(self.earlier_meta(scan));
+        drop(self.working.tree.publish());
+        self.working.tree.begin_checkpoint().expect("the meta has changed").run(&mut |_| ()).map(drop)
     }
 
     fn scan_for_obsolete_records(&mut self, scan: Revision) -> Result<BTreeSet<Revision>, Error> {
@@ -34,14 +34,14 @@ impl Store {
         let (mut obsolete, mut recent_bytes) = (BTreeSet::new(), 0);
         while let Some(record) = records.try_next()?.filter(|record| record.revision < scan) {
             obsolete.extend(record.previous().and_then(Result::ok));
-            if record.is_tombstone() && record.revision.main < self.state.compact {
+            if record.is_tombstone() && record.revision.main < self.working.state.compact {
                 obsolete.insert(record.revision);
             }
-            recent_bytes += self.state.recent.bytes_of(&record)?;
+            recent_bytes += self.working.state.recent.bytes_of(&record)?;
         }
         drop(records);
-        if self.state.compressed {
-            self.state.recent.advance(scan, recent_bytes);
+        if self.working.state.compressed {
+            self.working.state.recent.advance(scan, recent_bytes);
         }
         Ok(obsolete)
     }
@@ -58,12 +58,12 @@ impl Store {
         drop(cursor);
         for (key, mut head) in heads {
             if obsolete.contains(&head.revision()) {
-                self.tree.delete(schema::KEYS, &key)?;
+                self.working.tree.delete(schema::KEYS, &key)?;
             } else if head.revision() < scan {
                 let mut encoded = Vec::new();
                 head.location.checksum = None;
                 head.encode(&mut encoded);
-                self.tree.put(schema::KEYS, &key, &encoded, head.weight())?;
+                self.working.tree.put(schema::KEYS, &key, &encoded, head.weight())?;
             }
         }
         Ok(())
@@ -91,25 +91,25 @@ impl Store {
             }
         }
 
-        self.state.history_bytes -= data_bytes;
-        self.state.saved_bytes -= saved_bytes;
+        self.working.state.history_bytes -= data_bytes;
+        self.working.state.saved_bytes -= saved_bytes;
         for (first, mark) in marks {
             if let Some(dropped) = mark {
-                self.state.dropped_bytes += u64::from(dropped.bytes);
-                self.tree.put(schema::DROPPED, &first.to_key(), &dropped.encode(), Weight::Live)?;
+                self.working.state.dropped_bytes += u64::from(dropped.bytes);
+                self.working.tree.put(schema::DROPPED, &first.to_key(), &dropped.encode(), Weight::Live)?;
             } else {
-                self.tree.delete(schema::REVISIONS, &first.to_key())?;
+                self.working.tree.delete(schema::REVISIONS, &first.to_key())?;
             }
         }
-        self.update_references(&references)
+        self.compressor.update_references(&mut self.working, &references)
     }
 
     /// The offsets are those of `layout/state.rs`.
     fn earlier_meta(&self, scan: Revision) -> UserMeta {
-        let mut meta = self.state.encode();
-        let long_keys = u8::from(self.state.long_keys);
+        let mut meta = self.working.state.encode();
+        let long_keys = u8::from(self.working.state.long_keys);
         // The version, and the flags.
-        (meta[0], meta[92]) = if self.state.compressed { (6, long_keys) } else { (3 + long_keys, 0) };
+        (meta[0], meta[92]) = if self.working.state.compressed { (6, long_keys) } else { (3 + long_keys, 0) };
         meta[20..28].copy_from_slice(&scan.main.to_le_bytes());
         // The flag by which a rewrite includes the base, and the base's own counters.
         meta[140] &= !4;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::btree::SpanRef;
-use crate::mvcc::compression::dictionaries::CACHED_DICTIONARIES;
+use crate::mvcc::compression::dictionary_cache::CACHED_DICTIONARIES;
 use crate::{Contents, count_pages};
 
 /// A key with a compressed value, which `fill_cache` does not read.
@@ -15,7 +15,7 @@ fn fixture_with(dictionaries: &[(u64, Vec<u8>)]) -> Fixture {
     fixture.settle();
     assert!(fixture.is_compressed(UNREAD_KEY));
     for (id, content) in dictionaries {
-        fixture.store.put_dictionary(*id, content).unwrap();
+        fixture.store.working.put_dictionary(*id, content).unwrap();
     }
     fixture.store.publish();
     fixture
@@ -70,7 +70,7 @@ fn the_writer_sees_a_dictionary_grow_and_an_older_view_does_not() {
         fill_cache(contents);
         assert_eq!(dictionary(contents, 10), Some(&old[..]));
     }
-    fixture.store.put_dictionary(10, &new).unwrap();
+    fixture.store.working.put_dictionary(10, &new).unwrap();
     assert_eq!(dictionary(fixture.store.contents(), 10), Some(&new[..]));
     assert_eq!(dictionary(view.contents(), 10), Some(&old[..]));
 }

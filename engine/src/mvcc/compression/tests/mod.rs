@@ -143,7 +143,7 @@ fn similar_values_shrink_and_count_as_before() {
         fixture
     });
     assert!(compressed.store.sizes().in_use_bytes * 5 < plain.store.sizes().in_use_bytes);
-    assert_eq!(compressed.store.state.history_bytes, plain.store.state.history_bytes);
+    assert_eq!(compressed.store.working.state.history_bytes, plain.store.working.state.history_bytes);
     // The length in the header of a compressed entry takes a byte less.
     assert!(plain.store.data_bytes() - compressed.store.data_bytes() <= KEYS);
     assert_eq!(
@@ -401,9 +401,9 @@ fn forged_values_and_dictionaries_are_errors() {
     }
     let mut dictionary = fixture.dictionaries().remove(0);
     dictionary[100] ^= 1;
-    fixture.store.put_dictionary(1, &dictionary).unwrap();
+    fixture.store.working.put_dictionary(1, &dictionary).unwrap();
     assert!(fixture.store.contents().audit().unwrap()[0].contains("wrong checksum"));
-    fixture.store.tree.delete(schema::DICTIONARIES, &[0, 0, 0, 0, 0, 0, 0, 1, 0]).unwrap();
+    fixture.store.working.tree.delete(schema::DICTIONARIES, &[0, 0, 0, 0, 0, 0, 0, 1, 0]).unwrap();
     let error = fixture.store.contents().get_key_value(b"pod/105", 0).unwrap_err();
     assert!(error.to_string().contains("its dictionary is missing"), "{error}");
 }

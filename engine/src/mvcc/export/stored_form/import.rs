@@ -183,7 +183,9 @@ impl<R: Read> StoredImport<R> {
     }
 
     fn verify_dropped(&mut self, store: &Store, extent: &Extent<'_>) -> Result<(), ImportError> {
-        let Some(entry) = store.tree.get(schema::DROPPED, &extent.first.to_key())? else { return Ok(()) };
+        let Some(entry) = store.working.tree.get(schema::DROPPED, &extent.first.to_key())? else {
+            return Ok(());
+        };
         let dropped = decode_dropped(extent.first, entry)?;
         if !dropped.matches(extent) {
             return invalid(format!("the extent of {:?} does not match {dropped:?}", extent.first));
@@ -225,7 +227,7 @@ impl<R: Read> StoredImport<R> {
         if self.stream.read(&mut [0])? > 0 {
             return invalid("it is longer than it declares");
         }
-        store.state = self.state;
+        store.working.state = self.state;
         if self.needs_upgrade {
             store.upgrade()?;
         }
@@ -270,17 +272,17 @@ fn append_entry(
     value: &[u8],
 ) -> Result<(), Error> {
     if bucket == schema::PARTITIONS {
-        return store.tree.put(bucket, key, &partition_for_copy(key, value)?, weight);
+        return store.working.tree.put(bucket, key, &partition_for_copy(key, value)?, weight);
     }
     let would_be_inline = key.len() + value.len() <= MAX_INLINE_BYTES;
     if bucket == schema::REVISIONS && weight == AS_APPENDED && would_be_inline {
         // The locations in heads refer to a run, however short the extent is.
         let (header, rest) = value.split_at(EXTENT_HEADER_BYTES);
-        store.tree.open_at(revision_of(key)?.to_key(), 1, EXTENT_HEADER_BYTES, weight)?;
-        store.tree.extend_open([rest], &[])?;
-        return store.tree.close_open(bucket, header);
+        store.working.tree.open_at(revision_of(key)?.to_key(), 1, EXTENT_HEADER_BYTES, weight)?;
+        store.working.tree.extend_open([rest], &[])?;
+        return store.working.tree.close_open(bucket, header);
     }
-    store.tree.put(bucket, key, value, weight)
+    store.working.tree.put(bucket, key, value, weight)
 }
 
 fn without_checksum(bytes: &[u8]) -> Result<&[u8], ImportError> {

@@ -208,7 +208,7 @@ fn the_copy_of_a_store_without_a_base_gets_one() {
     let (stream, original) = with_dropped_records();
     assert_eq!(stream[STATE_FIELD.start], 6);
     let (mut copy, _) = import(&stream).unwrap();
-    assert_eq!(copy.state, original.state);
+    assert_eq!(copy.working.state, original.working.state);
     while !copy.compact_slice(50).unwrap().done {}
     assert_eq!(copy.contents().audit().unwrap(), [""; 0]);
     assert_eq!(copy.contents().hash_all().unwrap(), original.contents().hash_all().unwrap());
