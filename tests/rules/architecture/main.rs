@@ -3,6 +3,7 @@
 mod crates;
 mod exports;
 mod faults;
+mod introductions;
 mod modules;
 mod orphans;
 mod sources;
