@@ -1,8 +1,6 @@
 //! Faults of the storage engine, and of the library above it.
 
-// Bugs that the tests of the storage engine must find.
-
-/// A bug in the storage engine.
+/// A bug in the storage engine, which its tests must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EngineFault {
     /// Compaction drops a tombstone exactly at the compact revision.
@@ -131,9 +129,7 @@ pub enum ShortcutFault {
     LinksWithoutRelease,
 }
 
-// Bugs that the tests of the library's transactions must find.
-
-/// A bug in the library's transactions.
+/// A bug in the library's transactions, which their tests must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionFault {
     /// Reads keys in a range that the transaction has deleted.

@@ -1,9 +1,7 @@
 //! Faults of raft's driver, and of the rules that Graven adds to raft: failover, witnesses, replicas, and a member's
 //! takeover when its peers are lost.
 
-// Bugs that the schedules of the raft driver (`replication/src/driver/tests`) must find.
-
-/// A bug in the threads that step raft and run its jobs.
+/// A bug in the threads that step raft and run its jobs. The schedules in `replication/src/driver/tests` must find it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DriverFault {
     /// A thread unlocks raft, and does not wake the worker that it has chosen to go on.

@@ -117,9 +117,9 @@ pub enum WatchFault {
     ClearsSharedBucket,
 }
 
-// Bugs that the histories of operators' mistakes (`server/src/simulation/mistakes`) or the tests of forcing must find.
-
 /// A missing defense against a killed process, or against a directory that is not what it seems.
+///
+/// The histories of operators' mistakes (`server/src/simulation/mistakes`) or the tests of forcing must find it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperatorFault {
     /// Opens the log while a write of a killed process is in flight.

@@ -1,8 +1,6 @@
 //! Faults of the write-ahead log, its replay and its erasure.
 
-// Bugs that the tests of the write-ahead log must find.
-
-/// A bug in the write-ahead log.
+/// A bug in the write-ahead log, which its tests must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WalFault {
     /// Accepts a frame with the wrong previous checksum.
