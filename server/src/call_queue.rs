@@ -2,12 +2,9 @@
 //! turns. The job of a call that ends leaves the queue at once.
 
 use std::collections::{BTreeMap, HashMap};
-use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use base::threads::{JobQueue, Pool, lock};
-use engine::{Contents, Reader};
 use net::front::grpc::CallId;
 
 /// Stands for a connection in the jobs that belong to no call.
@@ -123,56 +120,6 @@ impl<T> FairQueue<T> {
 
     fn remove(&mut self, call: u128) -> Option<T> {
         self.jobs.remove(&self.by_call.remove(&call)?).map(|(_, job)| job)
-    }
-}
-
-// Jobs that wait for the device on `threads::io()`, so that event loops and apply need not.
-//
-// The reads in flight are bounded. A job that reads single pages uses `View::for_random_reads`.
-
-const MAX_THREADS: usize = 64;
-
-pub(crate) struct FetchThreads(CallQueue);
-
-impl Default for FetchThreads {
-    fn default() -> FetchThreads {
-        FetchThreads(CallQueue::new(base::threads::io(), MAX_THREADS))
-    }
-}
-
-impl Deref for FetchThreads {
-    type Target = CallQueue;
-
-    fn deref(&self) -> &CallQueue {
-        &self.0
-    }
-}
-
-/// A repeated read whose caller must not wait for the device, such as that of a probe.
-#[derive(Default)]
-pub(crate) struct CachedRead {
-    /// On a hung disk, further jobs would only pile up.
-    is_fetching: Arc<AtomicBool>,
-}
-
-impl CachedRead {
-    /// `None` if a page is not cached. Another thread then loads the pages for the next call.
-    pub(crate) fn run<T: 'static>(
-        &self,
-        reader: &Reader,
-        threads: &FetchThreads,
-        read: fn(Contents<'_>) -> T,
-    ) -> Option<T> {
-        let result = reader.view().contents().if_cached(read).ok();
-        if result.is_none() && !self.is_fetching.swap(true, Ordering::Relaxed) {
-            let reader = reader.clone();
-            let is_fetching = Arc::clone(&self.is_fetching);
-            threads.run(None, move || {
-                read(reader.view().for_random_reads().contents());
-                is_fetching.store(false, Ordering::Relaxed);
-            });
-        }
-        result
     }
 }
 

@@ -16,11 +16,13 @@
 
 mod activity;
 mod apply;
+mod architectures;
 mod audit;
 mod auth;
 mod call_queue;
 mod config;
 mod descriptors;
+mod fetch_threads;
 #[cfg(test)]
 mod full_stack;
 mod gateway;
@@ -45,6 +47,7 @@ mod wire;
 mod witness_handle;
 
 pub use apply::ResponseWriter;
+pub use architectures::unsupported_arch;
 pub use config::{
     Config, ConfigError, FlagError, Flags, LogFormat, LogOutput, Logging, Parsed, SHADOWED, flag_table, help,
 };
@@ -56,7 +59,7 @@ use net::listen::os_error;
 pub use run::{EmbeddedError, EmbeddedServer, Removal, Removed, Server};
 use state::memory;
 pub use systemd::ServiceManager;
-pub use version::{unsupported_arch, version_text};
+pub use version::version_text;
 
 /// For the program `graven` only.
 pub mod program {

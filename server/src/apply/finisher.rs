@@ -10,7 +10,7 @@ use net::front::loops::CompletionBatch;
 use state::metrics::Executed;
 
 use super::request_times::{BatchTimes, RequestTimer};
-use super::responses::SimpleResponse;
+use super::simple_response::SimpleResponse;
 use super::{ChangeSink, Handles};
 use crate::watch::{ChangedKeys, Compaction, HeldCompactions};
 

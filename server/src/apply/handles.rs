@@ -18,7 +18,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::activity::Activity;
 use crate::auth::Authorizer;
-use crate::call_queue::FetchThreads;
+use crate::fetch_threads::FetchThreads;
 use crate::kv::request_log::header_revision;
 use crate::maintenance::DefragmentRequests;
 use crate::metrics::Metrics;

@@ -9,7 +9,7 @@ use state::apply::Host;
 use state::auth::AuthPolicy;
 
 use super::Handles;
-use super::responses::MAX_PUT_RESPONSE_BYTES;
+use super::simple_response::MAX_PUT_RESPONSE_BYTES;
 use crate::watch::{ChangedKeys, Compaction, EventBatch, Hub};
 use crate::wire::max_message_bytes;
 

@@ -9,6 +9,7 @@ mod machine;
 mod prefetch;
 mod request_times;
 mod responses;
+mod simple_response;
 mod stopwatch;
 mod ticket;
 

@@ -17,7 +17,7 @@ use prost::Message;
 use state::auth::Access;
 use state::kv::{Op, Operation, Path, Proposal, Step, Txn};
 
-use crate::call_queue::FetchThreads;
+use crate::fetch_threads::FetchThreads;
 use crate::kv::{Projection, passes_filters};
 
 /// Prefetching ends after this many entries without a read from the device.

@@ -17,7 +17,8 @@ use state::kv::{Operation, Proposal, describe};
 use state::lease::Clock;
 
 use super::request_times::{BatchTimes, LogTimes, RESULT_EVENT, SlowRequest, WaiterGroup};
-use super::responses::{ApplyResponse, SimpleResponse};
+use super::responses::ApplyResponse;
+use super::simple_response::SimpleResponse;
 use super::{Handles, Waiter};
 use crate::kv::Failure;
 use crate::kv::request_log::{self, RequestStats};

@@ -2,6 +2,7 @@
 //! first response, or at the end if there is none. Each watcher of a stream has its own line.
 
 mod destination;
+mod loss;
 mod request;
 mod stream;
 mod writer;

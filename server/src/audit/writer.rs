@@ -9,7 +9,8 @@ use base::mutants::fault;
 use base::threads::{self, lock};
 use prometheus::IntCounter;
 
-use super::destination::{Destination, LineSink, Loss};
+use super::destination::{Destination, LineSink};
+use super::loss::Loss;
 use super::request::Json;
 use super::stream::WriteError;
 use crate::config::AuditSettings;

@@ -114,12 +114,11 @@ fn tokens(text: &str, warnings: &mut Vec<String>) -> Result<AuthTokens, ConfigEr
     }
 }
 
-// The password with which a member enables authentication. No flag takes the password itself, because other users and
-// `/debug/vars` can read a command line.
-
 pub(super) const FILE_FLAG: &str = "root-password-file";
 pub(super) const VARIABLE: &str = "ETCD_ROOT_PASSWORD";
 
+/// The password with which a member enables authentication. No flag takes the password itself, because other users and
+/// `/debug/vars` can read a command line.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum RootPassword {
     Variable(String),

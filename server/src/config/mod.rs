@@ -15,6 +15,7 @@ mod bootstrap;
 mod clients;
 mod cluster;
 mod command_line;
+mod default_dir;
 mod embedded;
 mod environment;
 mod file;

@@ -1,6 +1,7 @@
 //! Logging in etcd's format: one JSON object a line, with `level`, `ts`, `caller`, `msg` and further fields.
 
 pub(crate) mod events;
+mod journal;
 mod line;
 pub(crate) mod queue;
 pub(crate) mod rotated;

@@ -8,8 +8,6 @@ use server_base::admin_api::gravenpb::{
 
 use super::{Metrics, declare, render_value};
 
-// `graven_backup_*`: the state of the continuous backup.
-
 pub(super) type BackupReader = Box<dyn Fn() -> (Health, Option<Risk>) + Send + Sync>;
 
 impl Metrics {
@@ -25,6 +23,7 @@ impl Metrics {
     }
 }
 
+/// `graven_backup_*`: the state of the continuous backup.
 pub(super) fn render_health(health: Health, text: &mut String) {
     let age = health.restorable.map_or("+Inf".to_owned(), |mark| mark.time.age().as_secs_f64().to_string());
     let revision = health.restorable.map_or(0, |mark| mark.revision);

@@ -8,12 +8,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use crate::architectures::arch_name;
 use base::text::{Progress, ProgressReport, since_epoch};
 use base::threads::lock;
 pub(crate) use definitions::Families;
 pub(crate) use feature_series::{render_limits, render_replicas, render_witness};
 use features::diagnosis::Overload;
 use features::usage::{Figure, Figures};
+pub(crate) use initial_series::{init_for_member, init_for_peer};
 use net::front::Counters;
 use net::front::grpc::CallId;
 use net::front::loops::LoopId;
@@ -21,15 +23,15 @@ use net::spans::Span;
 pub(crate) use process::{open_and_max_files, render_throttling};
 use prometheus::core::Collector;
 use prometheus::{Encoder, Registry, TextEncoder};
-pub(crate) use registry::{gauge_series, init_for_member, init_for_peer};
+pub(crate) use registry::gauge_series;
 use replication::RejectReason;
 pub(crate) use requests::{Operations, ReadTimes, Request, Times};
 pub(crate) use stages::{count_ending_threads, render as render_wal_sync, render_stages};
 
-use crate::version::arch_name;
-
 mod definitions;
 mod feature_series;
+mod initial_series;
+mod latencies;
 mod process;
 mod registry;
 mod requests;
@@ -82,7 +84,7 @@ impl Metrics {
         let registry = Registry::new();
         let families = Families::register(&registry);
         families.server_version.with_label_values(&[server_version]).set(1);
-        registry::init_at_start(&families);
+        initial_series::init_at_start(&families);
         families.build_info.with_label_values(&[env!("CARGO_PKG_VERSION"), arch_name()]).set(1);
         Metrics {
             families,
@@ -170,7 +172,7 @@ impl Metrics {
             .encode(&self.registry.gather(), &mut text)
             .expect("registered families have values of their own type");
         let mut text = with_go_bounds(&String::from_utf8(text).expect("the text format is UTF-8"));
-        registry::declare_empty(&self.families, &mut text);
+        initial_series::declare_empty(&self.families, &mut text);
         self.front.render(&mut text);
         requests::render(&self.used_times(), &mut text);
         process::render(&mut text);

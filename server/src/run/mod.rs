@@ -29,6 +29,7 @@ mod start_log;
 mod storage;
 mod takeover;
 mod users;
+mod wal_method;
 mod warm_up;
 mod witness_host;
 

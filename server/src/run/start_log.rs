@@ -56,7 +56,7 @@ pub fn log_settings(flags: &Flags, config: &Config) {
         etcd_version = ETCD_VERSION,
         graven_version = env!("CARGO_PKG_VERSION"),
         go_os = std::env::consts::OS,
-        go_arch = crate::version::arch_name(),
+        go_arch = crate::architectures::arch_name(),
         max_cpu_set = config.cores.get(),
         max_cpu_available = CoreCount::detected().get(),
         member_initialized,

@@ -16,6 +16,7 @@ mod kv;
 mod lease;
 mod limit_admin;
 mod limit_confirmation;
+mod limit_dry_run;
 mod maintenance;
 mod peer_http;
 mod probes;

@@ -33,7 +33,9 @@ use super::range_stream::RangeStream;
 use super::snapshot_stream::SnapshotStream;
 use super::usage::{usage_clients, usage_revision_times, usage_slow_requests, usage_space, usage_traffic};
 use super::while_available::WhileAvailable;
-use super::{diagnostic_record, doctor, kv, limit_admin, maintenance, probes, watch, witness_admin};
+use super::{
+    diagnostic_record, doctor, kv, limit_admin, limit_dry_run, maintenance, probes, watch, witness_admin,
+};
 use crate::Member;
 use crate::config::HttpOptions;
 
@@ -302,7 +304,7 @@ fn dispatch_admin(path: &str, admission: Admission<'_>) -> Outcome {
         ("Limits", "Set") => admission.admit_task(no_validation, limit_admin::set),
         ("Limits", "SetExpiring") => admission.admit_task(no_validation, limit_admin::set_expiring),
         ("Limits", "Expiries") => admission.admit_task(no_validation, limit_admin::expiries),
-        ("Limits", "DryRun") => admission.admit_task(no_validation, limit_admin::dry_run),
+        ("Limits", "DryRun") => admission.admit_task(no_validation, limit_dry_run::dry_run),
         ("Limits", "Remove") => admission.admit_task(no_validation, limit_admin::remove),
         ("Limits", "List") => admission.admit_listed(no_validation, limit_admin::list),
         ("Usage", "Space") => admission.admit_listed(usage::check_space, usage_space),

@@ -1,5 +1,5 @@
 //! The Watch service, where a watch starts. Each watcher of a stream is authorized separately here. `watch/stream.rs` then
-//! creates it, `watch/hub.rs` routes new events to it and `watch/catch_up.rs` old ones; `watch/mod.rs` has the overview.
+//! creates it, `watch/hub.rs` routes new events to it and `watch/catch_up/` old ones; `watch/mod.rs` has the overview.
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};

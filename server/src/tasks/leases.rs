@@ -1,4 +1,6 @@
 //! The leader's work for leases: it checkpoints their TTLs, and revokes those that have expired.
+//!
+//! The leader periodically writes the remaining TTLs of leases to the log, so that its successor continues from them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,13 +12,11 @@ use state::kv::Operation;
 use state::lease::{CheckpointMode, ExpiredLease, RevocationPacer, checkpoint_interval};
 use tokio::sync::watch;
 
-use super::is_skip_pending;
+use super::revision_skip::is_skip_pending;
 use super::versions::PeerKinds;
 use crate::Member;
 use crate::apply::{InternalProposal, Ticket};
 use crate::member::IDLE_INTERVAL;
-
-// The leader periodically writes the remaining TTLs of leases to the log, so that its successor continues from them.
 
 /// The maximum number of checkpoints in one entry, as in etcd.
 const MAX_CHECKPOINTS: usize = 1000;

@@ -14,6 +14,7 @@ mod corruption_check;
 mod leases;
 mod library_deadlines;
 mod limit_counters;
+mod revision_skip;
 mod versions;
 mod witness_requests;
 
@@ -28,14 +29,13 @@ use api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use base::threads::{Kind, Pool, lock};
 use corruption_check::{monitor_compaction_hashes, monitor_hashes, monitor_replica_hash};
 use leases::{LeaseExpiry, checkpoint_leases};
-use net::front::grpc::{self, Status};
+use net::front::grpc;
+use revision_skip::skip_if_pending;
 use rustix::process::{Resource, getrlimit};
 use state::compaction::Compactor;
 use state::kv::Operation;
 use state::lease::Lessor;
-use state::library_records::LibraryRecord;
-use state::lost_revisions::{self, LostRevisions};
-use state::recovery;
+use state::lost_revisions::LostRevisions;
 use tokio::sync::oneshot;
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
 use witness_requests::serve_witness;
@@ -343,24 +343,6 @@ async fn promote_itself(member: &Member) {
         }
         member.sleep(options.election).await;
     }
-}
-
-// Ends a restore of several members: see `state::recovery`. No member publishes itself, and so serves, before that.
-
-/// A read error is ignored: the entry that publishes the member reads the same page, and apply handles it.
-fn is_skip_pending(member: &Member) -> bool {
-    lost_revisions::is_pending(member.reader().view().contents()).unwrap_or(false)
-}
-
-async fn skip_if_pending(member: &Member) -> Result<(), Status> {
-    if !is_skip_pending(member) {
-        return Ok(());
-    }
-    // With too few revisions left, apply takes as many as there are.
-    let (last, now) = (member.reader().view().revision(), member.environment.unix_time());
-    let next = recovery::unused_revision(last, now).unwrap_or(0);
-    let request = recovery::skip_request(next);
-    member.commit(LibraryRecord::OPERATION, &request).await
 }
 
 #[cfg(test)]

@@ -13,12 +13,13 @@ use net::front::grpc::{CallId, MemoryBudget, StreamWaker};
 use net::front::loops::{LoopId, LoopInbox};
 use state::watch_index::{FoldedMultiply, Index};
 
+use super::changed_keys::ChangedKeys;
 use super::compaction::Compaction;
-use super::events::{ChangedKeys, EventBatch, LoopBatch};
+use super::events::{EventBatch, LoopBatch};
 use super::router::{Post, Router};
 use super::stream::WatchStream;
 use super::stream_state::StreamState;
-use crate::call_queue::FetchThreads;
+use crate::fetch_threads::FetchThreads;
 
 /// A larger batch is not posted, because even dropping it would take a loop long.
 pub(super) const MAX_POSTED_EVENTS: usize = if cfg!(test) { 1 << 12 } else { 1 << 18 };

@@ -64,6 +64,7 @@
 //! for has one, beside its reason: the lowest revision from which a new watcher can continue.
 
 mod catch_up;
+mod changed_keys;
 mod compaction;
 mod delivery;
 mod events;
@@ -88,8 +89,8 @@ mod tests;
 // For `router`, which `schedule_tests` compiles against other atomics.
 use std::sync::atomic;
 
+pub(crate) use changed_keys::ChangedKeys;
 pub(crate) use compaction::{Compaction, HeldCompactions};
-pub(crate) use events::ChangedKeys;
 pub(crate) use events::EventBatch;
 pub(crate) use hub::{Hub, WatchOptions};
 pub(crate) use stream::WatchStream;

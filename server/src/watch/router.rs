@@ -15,8 +15,9 @@ use engine::KeyRange;
 use net::front::loops::{LoopId, LoopInbox, PostQueue};
 
 use super::atomic::{AtomicI64, AtomicU64, Ordering, fence};
+use super::changed_keys::ChangedKeys;
 use super::compaction::Compaction;
-use super::events::{ChangedKeys, EventBatch};
+use super::events::EventBatch;
 use super::filter::{Filter, MAX_LOOPS};
 
 /// A message from the apply stage to an event loop. All kinds share one queue, so they arrive in order.

@@ -16,7 +16,7 @@ use shuttle::sync::atomic;
 use shuttle::thread;
 
 use self::router::{Post, Router};
-use super::{compaction, events, filter};
+use super::{changed_keys, compaction, events, filter};
 
 const LOOPS: u16 = 16;
 const KEYS: i64 = 4;

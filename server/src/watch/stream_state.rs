@@ -16,8 +16,9 @@ use net::spans::Span;
 use state::watch_index::{FoldedMultiply, Registration};
 
 use super::catch_up::HistoryFetch;
+use super::changed_keys::ChangedKeys;
 use super::compaction::Compaction;
-use super::events::{ChangedKeys, LoopBatch};
+use super::events::LoopBatch;
 use super::large_revision::LargeRevision;
 
 pub(super) struct StreamState {

@@ -1,4 +1,4 @@
-//! `--users-file` and the root password. The unit tests of `server/src/run/users.rs` cover their formats.
+//! `--users-file` and the root password. The unit tests of `server/src/run/users/file.rs` cover their formats.
 
 use std::fs;
 

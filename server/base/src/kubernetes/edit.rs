@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use crate::kubernetes::object::{CBOR_PREFIX, PROTOBUF_PREFIX, decode};
-use crate::kubernetes::protobuf::{Raw, next_field};
+use crate::kubernetes::wire_format::{Raw, next_field};
 
 /// The fields `raw` of the envelope, `metadata` and `status` of an object, and `ownerReferences`.
 const RAW: u64 = 2;

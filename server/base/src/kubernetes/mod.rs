@@ -14,6 +14,7 @@ mod references;
 mod schema;
 #[cfg(test)]
 mod tests;
+mod wire_format;
 mod yaml;
 
 pub use edit::{deletion_timestamp, with_owners_of, without_deletion, without_owners, without_status};

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup::buffer::{ChangeBuffer, Entries};
 use crate::backup::catalog::{Catalog, Checkpoint, Listed};
-use crate::backup::effects::{Digest, Entry};
+use crate::backup::digest::Digest;
+use crate::backup::effects::Entry;
 use crate::backup::head::{Head, if_valid};
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::backup::effects::Digest;
+use crate::backup::digest::Digest;
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
 use crate::backup::timeline::Timeline;

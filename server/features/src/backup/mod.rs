@@ -32,9 +32,12 @@ mod checkpointer;
 pub(crate) mod clock;
 mod compress;
 mod descent;
+mod digest;
 mod effects;
+mod error;
 mod head;
 mod history;
+mod history_file;
 mod lineage;
 pub(crate) mod location;
 mod object;
@@ -50,69 +53,25 @@ mod service;
 pub(crate) mod settings;
 mod shared;
 mod shipper;
+mod target_time;
 #[cfg(test)]
 mod tests;
 mod timeline;
 pub(crate) mod transport;
+mod upload_requests;
 mod verify;
 
 pub use archive::{Archive, Plan};
 pub use buffer::{ChangeBuffer, MAX_BUFFER_BYTES};
 pub use changes::ChangeLog;
+pub use error::Error;
+use error::Result;
 pub use history::HistoryRange;
 pub use location::{Location, Risk};
 pub use object::Key;
 pub use point::{Point, Target, Time};
 pub use replay::Restored;
-pub use schedule::{Upload, Uploader};
 pub use service::{Backup, Prepared};
 pub use shared::{Health, Member, Options, Role};
+pub use upload_requests::{Upload, Uploader};
 pub use verify::Verified;
-
-// Errors of writing and restoring a backup.
-
-pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
-
-/// Why a backup cannot be written or restored. No message contains a secret.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A URL, key file, time or environment variable is invalid.
-    #[error("{0}")]
-    Setting(String),
-    /// A request to the directory or object store failed or timed out. It can be retried.
-    #[error("cannot {action} {name}: {reason}")]
-    Remote {
-        /// The operation.
-        action: &'static str,
-        /// The object or prefix.
-        name: String,
-        /// The cause.
-        reason: String,
-    },
-    /// An object is missing, corrupt, stored under the wrong name, or encrypted with another key.
-    #[error("object {name} {fault}")]
-    Piece {
-        /// Its name, relative to the backup URL.
-        name: String,
-        /// The problem.
-        fault: String,
-    },
-    /// The backup does not contain the requested target.
-    #[error("{0}")]
-    NotCovered(String),
-    /// An error of the database being backed up or restored.
-    #[error(transparent)]
-    Store(#[from] engine::Error),
-    /// An error while building the restored store.
-    #[error(transparent)]
-    Restored(#[from] state::snapshot::Error),
-    /// The OS could not provide a thread or a file descriptor.
-    #[error(transparent)]
-    System(#[from] std::io::Error),
-}
-
-impl Error {
-    pub(crate) fn object(name: &str, fault: impl Into<String>) -> Error {
-        Error::Piece { name: name.to_owned(), fault: fault.into() }
-    }
-}

@@ -17,9 +17,9 @@ use crate::backup::history::HistoryRange;
 use crate::backup::location::Risk;
 use crate::backup::object::Key;
 use crate::backup::remote::Remote;
-use crate::backup::schedule::Uploader;
 use crate::backup::shared::{BackupState, Health, Member, Options, Task};
 use crate::backup::shipper::Shipper;
+use crate::backup::upload_requests::Uploader;
 use crate::backup::{Error, clock};
 
 /// How often the threads check for due work.

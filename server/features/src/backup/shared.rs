@@ -10,13 +10,14 @@ use tracing::{info, warn};
 use crate::backup::buffer::{ChangeBuffer, Entries};
 use crate::backup::clock::{Clock, micros};
 use crate::backup::descent::Anchor;
-use crate::backup::effects::Digest;
+use crate::backup::digest::Digest;
 use crate::backup::head::Head;
 use crate::backup::location::{Location, Risk};
 use crate::backup::point::{Point, Time};
 use crate::backup::remote::Remote;
-use crate::backup::schedule::{MAX_HEAD_INTERVAL, MAX_ROUND_INTERVAL, UploadRequests};
+use crate::backup::schedule::{MAX_HEAD_INTERVAL, MAX_ROUND_INTERVAL};
 use crate::backup::timeline::Timeline;
+use crate::backup::upload_requests::UploadRequests;
 use crate::backup::{Error, secrets};
 
 /// A persistent failure is logged at this interval.

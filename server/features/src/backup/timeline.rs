@@ -10,7 +10,7 @@
 //! wall_offset        0     |     +1 h        |    0
 //! ```
 //!
-//! The writer does not know which span has the right clock. A restore decides that, in `history.rs`.
+//! The writer does not know which span has the right clock. A restore decides that, in `target_time.rs`.
 
 use serde::{Deserialize, Serialize};
 

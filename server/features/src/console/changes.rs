@@ -8,10 +8,11 @@ use server_base::admin_api::gravenpb::{
     ChangesRequest, ChangesResponse, HistoryRequest, HistoryResponse, KeyVersion, RevisionChange,
 };
 
-use crate::console::budget::Budget;
-use crate::console::{
-    MAX_CHANGE_PREFIX_BYTES, check_revision, check_rows, check_time, is_secret, narrow, row_limit, time_limit,
+use crate::console::bounds::{
+    MAX_CHANGE_PREFIX_BYTES, check_revision, check_rows, check_time, narrow, row_limit, time_limit,
 };
+use crate::console::budget::Budget;
+use crate::console::is_secret;
 
 /// The history can only be read forward, so the scan steps back by windows. They double from one revision to this many.
 const MAX_WINDOW_REVISIONS: i64 = 128;

@@ -4,8 +4,8 @@ use net::front::Pacer;
 use server_base::admin_api::gravenpb::{DecodeRequest, DecodeResponse};
 use server_base::kubernetes::{DecodeError, ManagedFields};
 
+use crate::console::bounds::{MAX_YAML_BYTES, time_limit};
 use crate::console::budget::Budget;
-use crate::console::{MAX_YAML_BYTES, time_limit};
 
 /// Never fails: the response says why a value is not decoded.
 pub fn decode(request: &DecodeRequest) -> DecodeResponse {

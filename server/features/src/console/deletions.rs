@@ -8,8 +8,8 @@ use net::front::grpc::Status;
 use server_base::admin_api::gravenpb::{DeletionSummary, DeletionsRequest, DeletionsResponse, TimeBounds};
 use server_base::kubernetes::{Change, DEFAULT_ROOT, Deletion, Detail, Finder, Previous};
 
+use crate::console::bounds::{MAX_BUDGET_MS, check_revision, check_rows, row_limit, time_limit};
 use crate::console::budget::Budget;
-use crate::console::{MAX_BUDGET_MS, check_revision, check_rows, row_limit, time_limit};
 
 /// A finder reads forward, but the newest deletions matter most. So the scan repeats with more revisions each time.
 const FIRST_WINDOW_REVISIONS: i64 = 1024;

@@ -8,11 +8,11 @@ use net::front::grpc::Status;
 use server_base::admin_api::gravenpb::search_request::Scope;
 use server_base::admin_api::gravenpb::{SearchMatch, SearchRequest, SearchResponse};
 
-use crate::console::budget::Budget;
-use crate::console::{
-    MAX_MATCHES_BYTES, MAX_TEXT_BYTES, check_rows, check_time, is_secret, narrow, require, row_limit,
-    time_limit,
+use crate::console::bounds::{
+    MAX_MATCHES_BYTES, MAX_TEXT_BYTES, check_rows, check_time, narrow, require, row_limit, time_limit,
 };
+use crate::console::budget::Budget;
+use crate::console::is_secret;
 
 /// An excerpt has this much on each side of the match.
 const CONTEXT_BYTES: usize = 48;

@@ -3,14 +3,12 @@
 use std::cmp::Reverse;
 
 use server_base::admin_api::gravenpb::finding::Severity;
-use server_base::admin_api::gravenpb::{
-    AlarmFacts, Finding, MemberDetails, MemberFacts, MemberReport, RecentFacts,
-};
+use server_base::admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecentFacts};
 
-use crate::backup::Risk;
+use crate::diagnosis::codes::is_code;
 use crate::diagnosis::diagnostic_record::{self, Timeline};
 use crate::diagnosis::observations::Observations;
-use crate::diagnosis::words::{display_name, is_among, names, remedy, sentence};
+use crate::diagnosis::words::{display_name, names, remedy, sentence};
 
 /// What is known about a cluster.
 #[derive(Clone, Debug, Default)]
@@ -199,79 +197,5 @@ impl Findings {
     pub(crate) fn sorted(mut self) -> Vec<Finding> {
         self.0.sort_by_key(|finding| Reverse(finding.severity));
         self.0
-    }
-}
-
-// The risk of a backup's directory, and its encoding in [`MemberFacts`].
-//
-// A risk is not an alarm: it rejects no request. It is sent in the list of alarms, as `doctor.proto` documents.
-// Only these functions know that.
-
-/// Adds the risk to the facts of its member.
-pub fn add_backup_risk(facts: &mut MemberFacts, risk: Risk) {
-    facts.alarms.push(AlarmFacts { member_id: facts.member_id, name: alarm_name(risk) });
-}
-
-/// The risk that a member reports.
-pub(crate) fn backup_risk(facts: &MemberFacts) -> Option<Risk> {
-    facts.alarms.iter().find_map(|alarm| Risk::ALL.into_iter().find(|risk| alarm_name(*risk) == alarm.name))
-}
-
-fn alarm_name(risk: Risk) -> String {
-    format!("BACKUP_ON_{}", risk.name().to_uppercase())
-}
-
-// The codes of all findings, in the order of docs/DOCTOR.md.
-
-const CODES: &str = "\
-    no-quorum no-leader two-clusters election leader-changes leader-lost leader-contact-lost member-down \
-    member-not-started member-lagging member-paused cpu-throttled member-crashed member-restarted \
-    member-complains next-start-fails snapshot-transfer endpoint-unreachable wrong-peer-url wrong-client-url \
-    client-url-unreachable network-partition peer-unreachable connections-lost slow-network data-differs \
-    data-corrupt data-at-risk keys-deleted disk-full disk-nearly-full disk-slow disk-stalled io-throttled \
-    disk-corrupt quota-exceeded quota-near no-compaction fast-growth fragmented slow-requests load-changed \
-    usage-changed checkpoints-behind too-many-writes runaway-writer hammering-reader resource-leak \
-    too-many-connections lock-contended requests-failed requests-rejected requests-unsuccessful \
-    limit-rejects stuck-watcher slow-clients clients-disconnected stream-limit unknown-path \
-    certificate-expired certificate-expiring clients-rejected peers-rejected handshakes-failed \
-    wrong-passwords audit-failing settings-differ setting-changed cluster-changed force-new-cluster \
-    even-voters versions-differ quotas-differ learner-not-promoted clock-drift clock-jumped backup-stale \
-    backup-failing backup-at-risk one-copy witness-refused witness-unreachable witness-changed replica-stale \
-    replica-diverged replica-over-quota no-learner-slot not-examined data-not-compared no-metrics \
-    metrics-only no-record migration-etcd-version migration-etcd-outdated migration-v2 migration-v2-keys \
-    migration-downgrade migration-unknown-member migration-flag migration-flags-unknown migration-learner \
-    migration-settings";
-
-/// Whether a finding can have this code.
-pub fn is_code(code: &str) -> bool {
-    is_among(code, CODES)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::diagnosis::Scrape;
-
-    #[test]
-    fn a_risk_in_the_metrics_becomes_the_documented_alarm() {
-        for (risk, label, name) in [
-            (Risk::Tmpfs, "tmpfs", "BACKUP_ON_TMPFS"),
-            (Risk::Overlay, "overlay", "BACKUP_ON_OVERLAY"),
-            (Risk::Data, "data", "BACKUP_ON_DATA"),
-        ] {
-            let id = "etcd_server_id{server_id=\"a\"} 1";
-            let text = format!("{id}\ngraven_backup_at_risk{{file_system=\"{label}\"}} 1\n");
-            let facts = Scrape::parse(&text).facts(0);
-            assert_eq!(facts.alarms, [AlarmFacts { member_id: 10, name: name.to_owned() }]);
-            assert_eq!(backup_risk(&facts), Some(risk));
-        }
-    }
-
-    #[test]
-    fn the_manual_lists_the_same_codes() {
-        let (_, table) = include_str!("../../../../docs/DOCTOR.md").split_once("## The codes").unwrap();
-        let cells = table.lines().filter_map(|row| row.split('|').nth(2));
-        let listed = Vec::from_iter(cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)));
-        assert_eq!(listed.join(" "), CODES);
     }
 }

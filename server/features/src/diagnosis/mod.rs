@@ -11,8 +11,11 @@
 //! Load alone is never a warning. A warning reports harm, such as a quota that will soon be full, and names the load
 //! that causes it.
 
+mod backup_risk;
 mod brief;
+mod cgroup_limits;
 mod cluster;
+mod codes;
 mod counters;
 mod coverage;
 mod diagnostic_record;
@@ -25,8 +28,11 @@ mod troubles;
 mod witness;
 mod words;
 
-pub use cluster::{Cluster, Endpoint, add_backup_risk, is_code};
-pub use counters::{CgroupLimit, Counters, ThrottledTimes};
+pub use backup_risk::add_backup_risk;
+pub use cgroup_limits::{CgroupLimit, ThrottledTimes};
+pub use cluster::{Cluster, Endpoint};
+pub use codes::is_code;
+pub use counters::Counters;
 pub use coverage::Coverage;
 pub use diagnostic_record::{DEFAULT_SINCE, LogCode, MAX_SINCE, client_name, record_request};
 pub use migration::EtcdSettings;

@@ -11,10 +11,11 @@ use engine::{Error, View};
 use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::admin_api::gravenpb::{LimitBound, LimitUsage, LoadFacts};
 
-use crate::limiter::limit::{Limit, Target};
+use crate::limiter::limit::Limit;
 use crate::limiter::measure::scan;
 use crate::limiter::read::{MAX_WAIT, PROBE_KEYS, max_small_read_bytes};
 use crate::limiter::space::size_bounds;
+use crate::limiter::target::Target;
 
 const LARGEST_CHILDREN: usize = 100;
 /// With more rows than this, the keys with few requests are summed up under the target.

@@ -18,12 +18,14 @@ mod lists;
 mod measure;
 mod rate;
 mod read;
+mod read_queue;
 mod read_rates;
 mod report;
 mod role;
 mod rule;
 mod space;
 mod table;
+mod target;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -34,7 +36,7 @@ use arc_swap::ArcSwap;
 use base::threads::lock;
 pub use dry_run::{Affected, dry_run, largest_sizes};
 use engine::Revision;
-pub use limit::{Limit, Target, measure_name};
+pub use limit::{Limit, measure_name};
 use lists::Lists;
 pub use read::{LimitedRead, Read, Turn, max_small_read_bytes};
 pub use role::{StoredLimit, limit_roles};
@@ -43,6 +45,7 @@ pub use rule::is_rate_rejection;
 use server_base::admin_api::gravenpb::{LimitExpiry, LimitStatus};
 pub use space::RESERVATION_TIME;
 use table::Table;
+pub use target::Target;
 
 /// The limits in force, and their counters. A member's threads share them.
 #[derive(Default)]

@@ -21,7 +21,7 @@ use server_base::admin_api::gravenpb::limit_bound::Measure;
 use server_base::grpc::Status;
 
 use crate::limiter::lists::{NextPage, Origin, Page};
-use crate::limiter::rate::{Kind, Waiter};
+use crate::limiter::read_queue::{Kind, Waiter};
 use crate::limiter::read_rates::{Class, Delay, Keys, ReadRate};
 use crate::limiter::{ClientLimit, Limiter};
 

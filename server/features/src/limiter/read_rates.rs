@@ -12,7 +12,8 @@ use bytes::Bytes;
 use server_base::admin_api::gravenpb::limit_bound::Measure::ReadBytes;
 use server_base::admin_api::gravenpb::limit_target::Scope;
 
-use crate::limiter::rate::{Bucket, Queue, Waiter};
+use crate::limiter::rate::Bucket;
+use crate::limiter::read_queue::{Queue, Waiter};
 use crate::limiter::rule::{Counters, Rule};
 use crate::limiter::table::Table;
 

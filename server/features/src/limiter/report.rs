@@ -12,9 +12,9 @@ use bytes::Bytes;
 use prost::{DecodeError, Message};
 
 use crate::limiter::Limiter;
-use crate::limiter::limit::MAX_CHILD_BYTES;
 use crate::limiter::lists::{NextPage, Origin};
 use crate::limiter::rule::{BUCKETS, Rejections, Rule};
+use crate::limiter::target::MAX_CHILD_BYTES;
 
 /// A report ends after this size. With one more entry it is below the 64 KiB that a peer accepts.
 const REPORT_BYTES: usize = 56 << 10;

@@ -24,7 +24,8 @@ use server_base::admin_api::gravenpb::limit_target::Scope;
 use server_base::admin_api::gravenpb::{LimitBound, LimitTarget};
 use state::auth::AuthPolicy;
 
-use crate::limiter::limit::{Limit, MEASURES, Target, measure_name};
+use crate::limiter::limit::{Limit, MEASURES, measure_name};
+use crate::limiter::target::Target;
 
 const ROLE_PREFIX: &str = "graven-limit:";
 /// By the numbers of [`Scope`].

@@ -15,7 +15,8 @@ use server_base::admin_api::gravenpb::{LimitBound, LimitExpiry, LimitStatus, Lim
 use server_base::grpc::{Code, Status};
 
 use crate::limiter::limit::{Limit, MEASURES, RATES};
-use crate::limiter::rate::{Bucket, Queue};
+use crate::limiter::rate::Bucket;
+use crate::limiter::read_queue::Queue;
 use crate::limiter::role::{StoredLimit, role_start};
 use crate::limiter::space::Space;
 

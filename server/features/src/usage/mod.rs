@@ -14,6 +14,7 @@
 
 mod clients;
 mod diagnostic_record;
+mod grouping;
 mod limits;
 mod observer;
 mod request_key;

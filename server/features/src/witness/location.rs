@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use crate::witness::Store;
 use crate::witness::bucket_store::BucketStore;
-use crate::witness::key_store::{Credentials, KeyStore};
+use crate::witness::credentials::Credentials;
+use crate::witness::key_store::KeyStore;
 use crate::witness::problem::Problem;
 
 const MAX_URL_BYTES: usize = 1024;

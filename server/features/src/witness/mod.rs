@@ -15,6 +15,7 @@
 
 pub(crate) mod bucket_store;
 mod client;
+mod credentials;
 mod document;
 mod key_store;
 mod lifecycle;
@@ -25,8 +26,8 @@ mod tests;
 
 pub use async_trait::async_trait;
 pub use client::{Client, Health};
+pub use credentials::Credentials;
 pub use document::{Document, Identity, Seen};
-pub use key_store::Credentials;
 pub use lifecycle::{check_conditions, create, discard, inspect, probe, retire};
 pub use location::{Location, open};
 pub use problem::Problem;

@@ -7,6 +7,7 @@
 mod lease_renewal;
 mod membership;
 mod peer_requests;
+mod renewal_batches;
 mod replica;
 mod witness_changes;
 mod witness_status;
@@ -26,7 +27,8 @@ use crate::logging::events;
 use crate::member::task_queue::RETRY_INTERVAL;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
 pub(crate) use membership::PROMOTION_ERRORS;
-pub(crate) use replica::{RENEWALS_PATH, REPLICA_STATUS_PATH};
+pub(crate) use renewal_batches::RENEWALS_PATH;
+pub(crate) use replica::REPLICA_STATUS_PATH;
 pub(crate) use witness_changes::{CHECK_FAILED, WITNESS_CARRY_ON_PATH, WITNESS_STORE_PATH};
 pub(crate) use witness_status::{WITNESS_FAILOVER_PATH, WITNESS_VIEW_PATH};
 

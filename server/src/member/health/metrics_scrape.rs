@@ -7,8 +7,8 @@ use base::threads::lock;
 
 use crate::Member;
 use crate::apply::Handles;
-use crate::call_queue::CachedRead;
 use crate::config::FeatureGate;
+use crate::fetch_threads::CachedRead;
 use crate::metrics::{
     Families, advance_counter, count_ending_threads, init_for_member, init_for_peer, render_limits,
     render_replicas, render_stages, render_wal_sync, render_witness,

@@ -1,24 +1,27 @@
 //! What a member knows about its own health.
 //!
 //! Only `availability.rs` and the phase of the start change what the member serves. That file also detects write stalls
-//! for the probes. The other files observe the member: for the metrics (`metrics_scrape.rs`), `gravenctl doctor`
-//! (`health_history.rs`, `throttling.rs`) and the diagnostic record (`recording.rs`).
+//! for the probes. The other files observe the member: for a hung disk (`log_disk.rs`), the metrics
+//! (`metrics_scrape.rs`), `gravenctl doctor` (`health_history.rs`, `throttling.rs`) and the diagnostic record
+//! (`recording.rs`).
 
 mod availability;
 mod health_history;
+mod log_disk;
 mod metrics_scrape;
 mod recording;
 mod throttling;
 
 use std::sync::{Arc, OnceLock};
 
+use crate::fetch_threads::CachedRead;
 use availability::{Availability, WriteStalls};
 use health_history::HealthHistory;
 use net::front::tls::{Endpoint, Tls};
 use recording::Recording;
 
-use crate::call_queue::CachedRead;
-pub(crate) use availability::{LEARNER_NOT_READY, LogDisk, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
+pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED, Unavailable, WAITS_FOR_PEER};
+pub(crate) use log_disk::LogDisk;
 
 /// Whether the member can serve, and what it has observed about itself.
 pub(crate) struct HealthState {
@@ -59,8 +62,7 @@ impl HealthState {
     }
 }
 
-// How far a member's start has come. `services/access_table.rs` says what it serves in each phase.
-
+/// How far a member's start has come. `services/access_table.rs` says what it serves in each phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StartPhase {
     /// The start is complete.

@@ -1,4 +1,14 @@
 //! What a member does at its quota: it compacts, or activates the alarm.
+//!
+//! With `--auto-compaction-before-quota`, it discards the oldest history instead of raising NOSPACE.
+//!
+//! From 90 % of its quota on, a member proposes a compaction that brings it back to 80 %. A write that still finds the
+//! quota full waits for that. Only if all history is not enough does the member raise the alarm, and then it keeps the
+//! history. Followers do the same, because quotas are local and the leader may be etcd. Learners do not.
+//!
+//! Some bytes can be freed only after the waiting write: the values that it replaces, and the tombstones of the newest
+//! revision, which a compaction at that revision keeps. If the write fits without those, it may exceed the quota, and
+//! the compaction follows it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,16 +27,6 @@ use tokio::sync::{Mutex, oneshot};
 use crate::Member;
 use crate::apply::{InternalProposal, Ticket};
 use crate::member::IDLE_INTERVAL;
-
-// `--auto-compaction-before-quota`: discards the oldest history instead of raising NOSPACE.
-//
-// From 90 % of its quota on, a member proposes a compaction that brings it back to 80 %. A write that still finds the
-// quota full waits for that. Only if all history is not enough does the member raise the alarm, and then it keeps the
-// history. Followers do the same, because quotas are local and the leader may be etcd. Learners do not.
-//
-// Some bytes can be freed only after the waiting write: the values that it replaces, and the tombstones of the newest
-// revision, which a compaction at that revision keeps. If the write fits without those, it may exceed the quota, and the
-// compaction follows it.
 
 const START_PERCENT: u64 = 90;
 const TARGET_PERCENT: u64 = 80;

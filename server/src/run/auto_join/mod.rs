@@ -50,6 +50,7 @@
 
 mod admission;
 mod founding_record;
+mod kubernetes;
 mod local_state;
 mod waiting;
 
@@ -57,7 +58,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
-use founding_record::{FoundingRecord, Kubernetes};
+use founding_record::FoundingRecord;
+use kubernetes::Kubernetes;
 use replication::Identity;
 use state::data_dir::DataDir;
 use tracing::{error, info, warn};

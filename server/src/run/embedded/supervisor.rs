@@ -9,7 +9,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use base::threads::{self, lock};
 
-use super::{EmbeddedError, Setup};
+use super::EmbeddedError;
+use super::setup::Setup;
 use crate::config::Config;
 use crate::logging::error_chain;
 use crate::run::auto_join::AutoJoin;

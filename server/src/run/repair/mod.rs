@@ -6,7 +6,7 @@
 //!   member/two-copies marker: the cluster has a witness, and this member is not alone
 //!   member/repair     marker: a repair has begun, and not all files are moved yet
 //!   member/damaged/   the corrupt files, by time of repair; never read again         quarantine.rs
-//!                     deleted if the disk needs their space                          quarantine.rs
+//!                     deleted if the disk needs their space                          reclaimer.rs
 //!   member/damaged.N/ the same from before a forced cluster or a new member; never deleted
 //! ```
 //!
@@ -21,6 +21,8 @@
 
 mod peers;
 mod quarantine;
+mod reclaimer;
+mod reserve;
 mod restart;
 
 use std::error::Error;
@@ -32,8 +34,9 @@ use anyhow::{Context as _, Result, bail, ensure};
 use base::files::{self, Disk, OsDisk};
 use base::text::since_epoch;
 use base::threads::lock;
-pub(super) use quarantine::size_of_files;
-use quarantine::{Quarantine, Reclaimer};
+use quarantine::Quarantine;
+use reclaimer::Reclaimer;
+pub(super) use reclaimer::size_of_files;
 pub(super) use restart::{check_executable, exec, open_pipe, read_flags};
 use rustix::io::Errno;
 use state::data_dir::{DataDir, has_wal};
@@ -106,7 +109,7 @@ fn decide(dir: &Path, reason: &str, now: u64) -> Result<bool> {
     );
     let is_dispensable = || has_quorum_without(&known, dir.join(TWO_COPIES_MARKER).exists());
     ensure!(is_dispensable(), "the other members have no quorum without it");
-    peers::release_reserve(dir);
+    reserve::release_reserve(dir);
     History::read(dir).add(now, reason)?;
     let decided = dir.join(REPAIR_MARKER);
     files::write_atomic(&decided, b"").with_context(|| format!("cannot write {}", decided.display()))?;
@@ -407,7 +410,7 @@ mod tests {
     #[test]
     fn a_repair_releases_the_reserved_space() {
         let dir = among("VVV");
-        peers::keep_reserve(dir.path());
+        reserve::keep_reserve(dir.path());
         let file = dir.path().join("repair-reserve");
         assert_eq!(fs::metadata(&file).unwrap().len(), 64 << 10);
         assert!(decide(dir.path(), "a page", 1).unwrap() && !file.exists());

@@ -36,7 +36,6 @@ use crate::backup::checkpointer::Checkpointer;
 use crate::backup::clock::micros;
 use crate::backup::effects::{BUCKETS, Entry, Source};
 use crate::backup::head::HeadReader;
-use crate::backup::history::RetainedTimeline;
 use crate::backup::location::Location;
 use crate::backup::object::Key;
 use crate::backup::point::{Point, Target, Time};
@@ -45,6 +44,7 @@ use crate::backup::replay::Restored;
 use crate::backup::service::{CHECKPOINT_RETRY_PERIOD, LOG_RETRY_PERIOD};
 use crate::backup::shared::{BackupState, Member, Options, Role};
 use crate::backup::shipper::{IdleHead, Shipper};
+use crate::backup::target_time::RetainedTimeline;
 
 const SECOND: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(86_400);

@@ -6,13 +6,14 @@
 mod events;
 mod figures;
 mod levels;
+mod log_code;
 #[cfg(test)]
 mod tests;
 mod timeline;
 
 use std::time::Duration;
 
-pub use events::LogCode;
+pub use log_code::LogCode;
 use server_base::admin_api::gravenpb::finding::Severity;
 use server_base::admin_api::gravenpb::{RecordRequest, RecordedMember};
 pub use timeline::client_name;

@@ -1,11 +1,13 @@
-//! The rules, by subject. Each subject starts with its thresholds. `cluster.rs` lists the codes.
+//! The rules, by subject. Each subject starts with its thresholds. `codes.rs` lists the codes.
 
 mod availability;
+mod cgroups;
 mod clients;
 mod data;
 mod disks;
 mod limit_advice;
 mod load;
+mod load_summary;
 #[cfg(test)]
 mod observation_tests;
 #[cfg(test)]
@@ -15,11 +17,12 @@ mod setup;
 mod space;
 #[cfg(test)]
 pub(crate) mod tests;
+mod witness;
 
 use std::collections::BTreeMap;
 
 pub(crate) use disks::MIN_SYNCS;
-pub use load::{FIELD_MANAGER, has_large_reads, summarize_loads};
+pub use load_summary::{FIELD_MANAGER, has_large_reads, summarize_loads};
 use server_base::admin_api::gravenpb::MemberReport;
 
 use crate::diagnosis::cluster::{Cluster, Findings};
@@ -27,13 +30,13 @@ use crate::diagnosis::words::names;
 
 /// Causes come before their effects: a stalled disk makes a member lag, and a runaway writer fills the quota.
 pub(crate) fn apply(cluster: &Cluster, findings: &mut Findings) {
-    setup::apply_to_cgroups(cluster, findings);
+    cgroups::apply_to_cgroups(cluster, findings);
     disks::apply(cluster, findings);
     findings.for_each(cluster, |facts| {
         clients::rejected_connections(cluster.details(facts.member_id)?, clients::Port::Peer)
     });
     availability::apply(cluster, findings);
-    availability::apply_to_witness(cluster, findings);
+    witness::apply_to_witness(cluster, findings);
     data::apply(cluster, findings);
     replicas::apply(cluster, findings);
     load::apply(cluster, findings);

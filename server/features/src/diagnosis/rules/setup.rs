@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base::text::byte_size;
 use server_base::admin_api::gravenpb::finding::Severity::{self, Critical, Note, Warning};
-use server_base::admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember, StartCheck, Throttling};
+use server_base::admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember, StartCheck};
 
-use crate::diagnosis::cluster::{Cluster, Findings, Problem, backup_risk, recent};
+use crate::diagnosis::DEFAULT_SINCE;
+use crate::diagnosis::backup_risk::backup_risk;
+use crate::diagnosis::cluster::{Cluster, Findings, Problem};
 use crate::diagnosis::rules::Groups;
 use crate::diagnosis::words::{may_be_replica, millis, names};
-use crate::diagnosis::{CgroupLimit, DEFAULT_SINCE};
 
 const CERTIFICATE_WARNING_MS: i64 = 14 * 24 * 3600 * 1000;
 /// As in etcd.
@@ -242,33 +243,4 @@ fn effect_of_difference(flag: &str) -> (Severity, &'static str) {
         "backup-url" | "backup-key-file" => (Warning, "the backup depends on which member leads"),
         _ => (Note, "the members behave differently"),
     }
-}
-
-// Quotas of CPU time and limits on I/O that a member reaches.
-
-/// A limit is a finding once it was used up for this long, and for this share of the time.
-const MIN_THROTTLED_MS: u64 = 2000;
-const THROTTLED_PERCENT: u64 = 10;
-
-pub(super) fn apply_to_cgroups(cluster: &Cluster, findings: &mut Findings) {
-    findings.for_each(cluster, |facts| {
-        let all = cluster.details(facts.member_id).into_iter().flat_map(|details| &details.throttling);
-        Vec::from_iter(all.filter_map(|throttling| throttled(facts, throttling)))
-    });
-}
-
-fn throttled(facts: &MemberFacts, throttling: &Throttling) -> Option<Problem> {
-    let window_ms = recent(facts).window_ms;
-    // The kernel counts whole periods, so the time can exceed the window.
-    let throttled_ms = throttling.throttled_ms.min(window_ms);
-    if throttled_ms < MIN_THROTTLED_MS.max(window_ms / 100 * THROTTLED_PERCENT) {
-        return None;
-    }
-    let (code, limit) = match CgroupLimit::from_labels(&throttling.resource, &throttling.limit)? {
-        CgroupLimit::Cpu(cpus) => ("cpu-throttled", format!("quota of {cpus} CPUs")),
-        CgroupLimit::Io(limit) => ("io-throttled", format!("I/O limit of {limit}")),
-    };
-    let (time, window) = (millis(throttled_ms), millis(window_ms));
-    let cause = format!("a cgroup's {limit} throttled the process during {time} of the last {window}");
-    Some(Problem::of_symptom(Warning, code, cause))
 }

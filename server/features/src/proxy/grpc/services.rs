@@ -14,8 +14,9 @@ use net::front::http::{HttpOutcome, HttpRequest, HttpResponse};
 use net::front::loops::Completions;
 use prost::Message;
 
-use super::forward::{self, Relay};
+use super::forward;
 use super::members::MemberList;
+use super::relay::Relay;
 use super::sessions::Sessions;
 use super::{Context, frame, keep_alive, watch};
 use crate::proxy::upstream::{Credentials, Request};

@@ -5,6 +5,7 @@
 
 mod call;
 mod connection;
+mod failover;
 
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,8 +15,9 @@ use std::time::{Duration, Instant};
 
 use base::threads::lock;
 use bytes::Bytes;
-pub(crate) use call::{Call, DEADLINE_EXCEEDED, Request, is_read, is_unavailable};
+pub(crate) use call::{Call, DEADLINE_EXCEEDED, is_unavailable};
 use connection::{Connection, Member, PingBackoff};
+pub(crate) use failover::{Request, is_read};
 use http::HeaderValue;
 use net::front::grpc::{Code, Metadata, Status};
 use tokio::sync::Notify;

@@ -16,6 +16,7 @@
 mod block_file;
 mod figures;
 mod format;
+mod loads;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -236,7 +237,7 @@ impl DiagnosticRecord {
         if Code::ALL.iter().all(|known| known.name() != code) {
             lock(&self.totals).add(Figure::Unsuccessful, &source, weight.into());
         }
-        let (ClientName { user, address }, prefix) = (client, format::parent(key).escape_ascii().to_string());
+        let (ClientName { user, address }, prefix) = (client, loads::parent(key).escape_ascii().to_string());
         let error = error.trim_start_matches("etcdserver: ");
         let part = |before, text: &str, after| (!text.is_empty()).then(|| format!("{before}{text}{after}"));
         let parts = [
@@ -372,7 +373,7 @@ impl DiagnosticRecord {
 fn frame((start, earlier): &(Time, Figures), (end, later): (Time, &Figures), samples: &[Sample]) -> Frame {
     let is_long = end.run_ms - start.run_ms > STEP_MS * 3 / 2;
     let at_ms = if is_long { end.run_ms } else { start.run_ms.midpoint(end.run_ms) };
-    Frame { at_ms, figures: later.since(earlier), loads: format::loads_of_samples(samples) }
+    Frame { at_ms, figures: later.since(earlier), loads: loads::loads_of_samples(samples) }
 }
 
 /// `text`, or its beginning and "..." in `max_bytes`, which is at least 3.

@@ -11,7 +11,8 @@ use server_base::admin_api::gravenpb::{RecordRequest, RecordedEvent, RecordedMem
 
 use super::block_file::{Entry, THIS_RUN};
 use super::figures::{Figures, summarize_latencies};
-use super::format::{Frame, Header, Kind, Run, reduce_loads};
+use super::format::{Frame, Header, Kind, Run};
+use super::loads::reduce_loads;
 use super::{CALL, LOG_KINDS, MINUTE_MS, STEP_MS, Time};
 use crate::usage::Scope;
 use crate::usage::limits::or_default;

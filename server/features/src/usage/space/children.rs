@@ -10,8 +10,8 @@ use server_base::admin_api::gravenpb as pb;
 
 use super::index::{Summary, Visitor};
 use super::{DEFAULT_CHILDREN, add, range_of, to_message};
+use crate::usage::grouping::Grouping;
 use crate::usage::limits::or_default;
-use crate::usage::request_key::Grouping;
 use crate::usage::{Scope, end_of, only};
 
 /// A page also ends when its names have this many bytes.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use engine::{Error, KeyRange, KeySizes, View};
 
 use super::add;
-use crate::usage::request_key::{DEFAULT_SEPARATOR, Grouping, common_len};
+use crate::usage::grouping::{DEFAULT_SEPARATOR, Grouping, common_len};
 use crate::usage::{between, earlier, end_of};
 
 /// A summary covers at least this many keys, and more in a store that would get over `USUAL_SUMMARIES`.

@@ -199,7 +199,7 @@ fn later_requests_read_no_keys_even_after_writes_and_a_compaction() {
         }
         fn summary(&mut self, summary: &index::Summary) -> Option<ControlFlow<()>> {
             summary
-                .child_len(&crate::usage::request_key::Grouping::new(b"/", b"", 1))
+                .child_len(&crate::usage::grouping::Grouping::new(b"/", b"", 1))
                 .map(|_| ControlFlow::Continue(()))
         }
     }

@@ -4,6 +4,7 @@
 //! number of prefixes, and each report can choose its own prefix, separator and rights.
 
 mod intervals;
+mod sampler;
 #[cfg(test)]
 mod tests;
 
@@ -14,12 +15,13 @@ use std::sync::{Arc, Mutex};
 use base::threads::lock;
 use bytes::Bytes;
 use intervals::Intervals;
-pub(crate) use intervals::Sampler;
+pub(crate) use sampler::Sampler;
 use server_base::admin_api::gravenpb as pb;
 
 use crate::usage::Scope;
+use crate::usage::grouping::Grouping;
 use crate::usage::limits::{MAX_TRAFFIC_SECONDS, or_default};
-use crate::usage::request_key::{Grouping, RequestKey};
+use crate::usage::request_key::RequestKey;
 
 const DEFAULT_SECONDS: usize = 10;
 const SHORT_STEP_MS: u64 = 2000;
@@ -150,6 +152,41 @@ impl Traffic {
             step_ms,
             ..pb::TrafficResponse::default()
         }
+    }
+}
+
+/// The samples of each short step, for the dry run of a limit.
+impl Traffic {
+    /// Oldest first. Deletions are left out, because no limit rejects them.
+    pub(crate) fn steps(
+        &self,
+        seconds: u64,
+        covers: impl Fn(&str, &[u8]) -> bool,
+        now_ms: u64,
+    ) -> (Vec<pb::LimitStep>, u64) {
+        self.collect(now_ms);
+        let first = now_ms.saturating_sub(seconds * 1000) / SHORT_STEP_MS;
+        let last = (now_ms / SHORT_STEP_MS - first) as usize;
+        let mut steps = vec![pb::LimitStep::default(); last + 1];
+        let intervals = lock(&self.intervals);
+        for (step, sample) in intervals[0].since(first).filter(|(_, sample)| !sample.key.is_deletion) {
+            let pb::ClientName { address, user } = &*sample.client;
+            if covers(user, &sample.key.bytes) {
+                let pb::TrafficSums { reads, writes, read_bytes, write_bytes } = sample.sums.to_message();
+                let prefix = Bytes::copy_from_slice(&sample.key.bytes);
+                let client = if user.is_empty() { address.clone() } else { format!("{user} at {address}") };
+                // Another thread may have collected at a later time.
+                steps[step.min(last)].loads.push(pb::LoadFacts {
+                    prefix,
+                    client,
+                    reads,
+                    read_bytes,
+                    writes,
+                    write_bytes,
+                });
+            }
+        }
+        (steps, SHORT_STEP_MS / 1000)
     }
 }
 

@@ -1,12 +1,9 @@
-//! The directories of a member, and their recovery after an interrupted conversion.
+//! The directories of a member, and the entries in them that a conversion replaces.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use base::files::Disk;
-
-use super::{Journal, Root, RootedPath};
 use crate::convert::Error;
 
 pub(super) const STAGING: &str = "converting";
@@ -27,48 +24,9 @@ impl Directories {
         Directories { data_dir: data_dir.to_owned(), wal_dir: wal_dir.map(Path::to_owned) }
     }
 
-    /// Whether a conversion has stopped between two renames. The files are then a mixture of both programs'.
-    pub fn is_half_converted(&self) -> bool {
-        exists(&Journal::path(self))
-    }
-
     /// The directories with files that conversions have replaced. Nothing reads them.
     pub fn replaced(&self) -> Vec<PathBuf> {
         [self.member(), self.wal()].iter().map(|dir| dir.join(REPLACED)).filter(|dir| dir.is_dir()).collect()
-    }
-
-    /// Undoes an interrupted conversion, or cleans up after a complete one. Returns false if there was none, and then
-    /// takes no lock.
-    pub fn recover(&self, disk: &dyn Disk) -> Result<bool, Error> {
-        if !exists(&self.member().join(STAGING)) {
-            return Ok(false);
-        }
-        let _lock = self.lock()?;
-        self.recover_locked(disk).map(|()| true)
-    }
-
-    pub(super) fn recover_locked(&self, disk: &dyn Disk) -> Result<(), Error> {
-        let staging = self.member().join(STAGING);
-        if !exists(&staging) {
-            return Ok(());
-        }
-        // A killed process may have written or removed the journal without a sync.
-        disk.sync_dir(&staging).map_err(Error::io("sync", &staging))?;
-        if let Some(journal) = Journal::read(self)? {
-            journal.undo(disk, self)?;
-            Journal::remove(disk, self)?;
-        }
-        let fence = self.data_dir.join(FENCE);
-        if fence.is_file() {
-            disk.remove(&fence).map_err(Error::io("remove", &fence))?;
-        }
-        disk.sync_dir(&self.data_dir).map_err(Error::io("sync", &self.data_dir))?;
-        self.replaced().iter().for_each(|dir| remove_empty_dirs(dir, 2));
-        // The one in `member/` is the last, because it says that there is something to clean up.
-        for dir in [self.wal().join(STAGING), staging].iter().filter(|dir| exists(dir)) {
-            fs::remove_dir_all(dir).map_err(Error::io("remove", dir))?;
-        }
-        Ok(())
     }
 
     /// The lock that a running member holds too. `None` if the file system can't lock a directory.
@@ -96,14 +54,6 @@ impl Directories {
 
     pub(crate) fn wal(&self) -> PathBuf {
         self.wal_dir.clone().unwrap_or_else(|| base::files::wal(&self.data_dir))
-    }
-
-    pub(super) fn path(&self, place: &RootedPath) -> PathBuf {
-        let root = match place.root {
-            Root::Member => self.member(),
-            Root::Wal => self.wal(),
-        };
-        place.names.iter().fold(root, |path, name| path.join(name))
     }
 
     /// Whether a file of the log may not be renamed into `member/`. `member/wal` may be a link or a mount point.
@@ -148,17 +98,6 @@ pub(super) fn names(dir: &Path) -> Result<Vec<String>, Error> {
 /// True also for a broken symbolic link.
 pub(super) fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
-}
-
-/// Removes what an undone conversion has created for the old files.
-fn remove_empty_dirs(dir: &Path, depth: u32) {
-    if depth > 0 {
-        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-        for entry in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
-            remove_empty_dirs(&entry.path(), depth - 1);
-        }
-    }
-    let _ = fs::remove_dir(dir);
 }
 
 /// Identifies the mount that contains `dir`.

@@ -24,6 +24,7 @@
 //!
 //! `session/` has these rules and does no I/O. The task below connects it to a member, and `stream.rs` to a client.
 
+mod outbox;
 mod session;
 mod stream;
 

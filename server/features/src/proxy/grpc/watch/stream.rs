@@ -1,17 +1,15 @@
 //! A client's watch stream: passes requests to its session, and responses from its outbox.
 
-use std::collections::VecDeque;
-use std::sync::atomic::AtomicUsize;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::task::Waker;
 
 use api::etcdserverpb::WatchRequest;
-use base::threads::lock;
 use bytes::Bytes;
-use net::front::grpc::{self, Code, Frame, Status, Stream, StreamOut};
+use net::front::grpc::{self, Code, Status, Stream, StreamOut};
 use prost::Message;
 
+use super::outbox::{Next, Outbox};
 use super::session::Command;
 use crate::proxy::grpc::Context;
 use crate::proxy::grpc::sessions::SessionHandle;
@@ -80,76 +78,5 @@ impl Stream for WatchStream {
 impl Drop for WatchStream {
     fn drop(&mut self) {
         self.session.send(Command::Close(self.session.client));
-    }
-}
-
-// The responses on their way from a session to one client's stream.
-
-/// Watchers are paused at this size.
-const MAX_BYTES: usize = 4 << 20;
-/// The memory overhead of a frame.
-const FRAME_OVERHEAD: usize = 192;
-
-pub(in crate::proxy::grpc) struct Outbox {
-    state: Mutex<State>,
-    waker: Waker,
-    /// The size of the client's requests that the session has not started on.
-    pub(super) queued_request_bytes: AtomicUsize,
-}
-
-#[derive(Default)]
-struct State {
-    frames: VecDeque<Frame>,
-    bytes: usize,
-    /// The session waits to hear that the client has read everything.
-    was_full: bool,
-    end: Option<Status>,
-}
-
-pub(super) enum Next {
-    Frame(Frame),
-    End(Status),
-    /// Empty, for the first time since it was full.
-    Drained,
-    Empty,
-}
-
-impl Outbox {
-    pub(super) fn new(waker: Waker) -> Outbox {
-        Outbox { state: Mutex::default(), waker, queued_request_bytes: AtomicUsize::new(0) }
-    }
-
-    /// If this returns true, `next` will return `Drained`.
-    pub(super) fn is_full(&self) -> bool {
-        let mut state = lock(&self.state);
-        state.was_full |= state.bytes >= MAX_BYTES;
-        state.bytes >= MAX_BYTES
-    }
-
-    pub(super) fn push(&self, frame: Frame) {
-        let mut state = lock(&self.state);
-        state.bytes += frame.len() + FRAME_OVERHEAD;
-        state.frames.push_back(frame);
-        drop(state);
-        self.waker.wake_by_ref();
-    }
-
-    /// Ends the stream after the queued responses.
-    pub(super) fn end(&self, status: Status) {
-        lock(&self.state).end = Some(status);
-        self.waker.wake_by_ref();
-    }
-
-    pub(super) fn next(&self) -> Next {
-        let mut state = lock(&self.state);
-        if let Some(frame) = state.frames.pop_front() {
-            state.bytes -= frame.len() + FRAME_OVERHEAD;
-            return Next::Frame(frame);
-        }
-        match state.end.take() {
-            Some(status) => Next::End(status),
-            None if std::mem::take(&mut state.was_full) => Next::Drained,
-            None => Next::Empty,
-        }
     }
 }

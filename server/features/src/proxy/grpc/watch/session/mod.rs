@@ -15,8 +15,8 @@ use api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchR
 use bytes::{Bytes, BytesMut};
 use net::front::grpc::{Frame, Status};
 
-use super::stream::Outbox;
-use crate::proxy::grpc::Metrics;
+use super::outbox::Outbox;
+use crate::proxy::grpc::metrics::Metrics;
 use crate::proxy::grpc::namespace::Namespace;
 use crate::proxy::grpc::sessions::ClientId;
 

@@ -12,8 +12,8 @@ use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::super::stream::Next;
 use super::*;
+use crate::proxy::grpc::watch::outbox::Next;
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 /// Ten such events fill an outbox.

@@ -1,16 +1,16 @@
 //! Unsynced watchers catch up by reading history from their cursor, one bounded slice at a time.
 
-use std::collections::HashMap;
-use std::ops::ControlFlow;
+mod history_fetch;
+mod stream_index;
+
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
 use api::etcdserverpb::WatchResponse;
 use base::mutants::fault;
 use bytes::Bytes;
-use engine::{ChangeKind, Contents, KeyRange, Revision, View};
-use net::front::grpc::{Claim, Frame, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut, StreamWaker};
+use engine::{ChangeKind, Contents, Revision, View};
+use net::front::grpc::{Claim, Frame, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
 use state::lost_revisions::LostRevisions;
 use state::watch_index::Index;
 
@@ -19,7 +19,8 @@ use super::hub::Hub;
 use super::large_revision::{self, LargeRevision};
 use super::response::{self, send_events};
 use super::stream_state::{StreamState, Watcher};
-use crate::call_queue::FetchThreads;
+pub(super) use history_fetch::HistoryFetch;
+pub(super) use stream_index::{Candidates, StreamIndex};
 
 /// The records read in one slice: about a millisecond.
 const SLICE_RECORDS: usize = 4096;
@@ -353,154 +354,4 @@ pub(super) fn cancel(
     hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
     let frame = Frame::encode(&WatchResponse { canceled: true, ..reply }, out.buffer());
     out.send(frame);
-}
-
-// Finds the unsynced watchers of a stream that a record of the history may be for.
-//
-// Comparing each record with each watcher would be quadratic. But the loop's index also has the watchers of all other
-// streams. So a search in the index ends once it has cost as much as those comparisons.
-
-/// For this many watchers, the comparisons are as fast as the index.
-const MAX_WITHOUT_INDEX: usize = 8;
-
-/// One stream's part of its loop's index.
-#[derive(Clone, Copy)]
-pub(super) struct StreamIndex<'i> {
-    pub(super) index: &'i Index<(u64, i64)>,
-    pub(super) stream: u64,
-}
-
-pub(super) struct Candidates<'i> {
-    source: StreamIndex<'i>,
-    /// The position of each watch id; empty if they are too few for the index.
-    positions: HashMap<i64, usize>,
-    found: Vec<usize>,
-    /// The watchers that all searches have visited.
-    pub(super) visited: usize,
-}
-
-impl<'i> Candidates<'i> {
-    pub(super) fn new(
-        source: StreamIndex<'i>,
-        watch_ids: impl ExactSizeIterator<Item = i64>,
-    ) -> Candidates<'i> {
-        let positions =
-            if watch_ids.len() > MAX_WITHOUT_INDEX { watch_ids.zip(0..).collect() } else { HashMap::new() };
-        Candidates { source, positions, found: Vec::new(), visited: 0 }
-    }
-
-    /// Positions below `count`, which include those of all watchers of `key`.
-    pub(super) fn find(&mut self, key: &[u8], count: usize) -> &[usize] {
-        let Candidates { source, positions, found, visited } = self;
-        let max_visited = *visited + count;
-        found.clear();
-        let visit = |(stream, watch_id): (u64, i64)| {
-            if stream == source.stream {
-                found.extend(positions.get(&watch_id).filter(|position| **position < count));
-            }
-            *visited += 1;
-            if *visited > max_visited { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        };
-        if count <= MAX_WITHOUT_INDEX || source.index.try_stab(key, visit).is_break() {
-            found.clear();
-            found.extend(0..count);
-            *visited += count;
-        }
-        found
-    }
-}
-
-// Loads the history for a stream's next slice on a fetch thread, if it is not in the page cache.
-
-/// A fetch ends with the revision that reaches one of these, or after one slice of a large revision.
-const MAX_FETCHED_RECORDS: usize = 4096;
-const MAX_FETCHED_BYTES: usize = 2 << 20;
-const MAX_FETCHED_PREVIOUS_VALUES: usize = 128;
-
-pub(super) struct HistoryFetch {
-    pub(super) from: Revision,
-    until: Arc<OnceLock<i64>>,
-}
-
-impl HistoryFetch {
-    /// Wakes the stream at the end.
-    pub(super) fn start<'w>(
-        threads: &FetchThreads,
-        view: View,
-        waker: &StreamWaker,
-        from: Revision,
-        watchers: impl Iterator<Item = &'w Watcher>,
-    ) -> HistoryFetch {
-        let with_previous: Vec<_> =
-            watchers.filter(|watcher| watcher.previous).map(|watcher| watcher.range.clone()).collect();
-        let until = Arc::new(OnceLock::new());
-        let (result, waker) = (Arc::clone(&until), waker.clone());
-        threads.run(Some(waker.call_id()), move || {
-            // The slice meets the same error, and reports it.
-            result.get_or_init(|| load(&view.for_random_reads(), from, &with_previous).unwrap_or(i64::MAX));
-            waker.wake();
-        });
-        HistoryFetch { from, until }
-    }
-
-    /// The last revision that was loaded; `None` while the fetch runs.
-    pub(super) fn until(&self) -> Option<i64> {
-        self.until.get().copied()
-    }
-}
-
-fn load(view: &View, from: Revision, with_previous: &[KeyRange]) -> Result<i64, engine::Error> {
-    let mut index = Index::default();
-    with_previous.iter().for_each(|range| _ = index.register(range, ()));
-    let mut changes = view.contents().changes_from(from);
-    let (mut records, mut bytes, mut until, mut replacing) = (0, 0, from.main, Vec::new());
-    while let Some(change) = changes.try_next()? {
-        let is_full = records >= MAX_FETCHED_RECORDS
-            || bytes >= MAX_FETCHED_BYTES
-            || replacing.len() >= MAX_FETCHED_PREVIOUS_VALUES;
-        let first_sub = if change.revision.main == from.main { from.sub } else { 0 };
-        let is_past_slice = change.revision.sub - first_sub > large_revision::MAX_RECORDS;
-        if is_past_slice || (is_full && change.revision.main > until) {
-            break;
-        }
-        until = change.revision.main;
-        records += 1;
-        bytes += change.record.plain_len()?;
-        view.contents().read_dictionary_of(view.contents().record_of_change(&change)?)?;
-        if index.try_stab(change.key, ControlFlow::Break).is_break() {
-            replacing.push(change);
-        }
-    }
-    for changes in replacing.chunks(MAX_FETCHED_PREVIOUS_VALUES) {
-        view.contents().fetch_each(changes.to_vec(), |contents, change| {
-            StoredEvent::with_previous(change, contents)?.read_dictionaries(contents)
-        });
-    }
-    Ok(until)
-}
-
-#[cfg(test)]
-mod tests {
-    use engine::{End, KeyRange};
-
-    use super::*;
-
-    #[test]
-    fn a_search_visits_the_watchers_of_the_key_or_of_the_stream_whichever_are_fewer() {
-        let mut index = Index::default();
-        let single = |key: String| KeyRange { start: key.into(), end: End::Single };
-        for number in 0..1000_u32 {
-            let (start, end) = (format!("{number:04}").into(), format!("{:04}", number + 2).into());
-            index.register(&KeyRange { start, end: End::Before(end) }, (1, i64::from(number)));
-            index.register(&single("shared".into()), (2 + u64::from(number), 0));
-        }
-        let mut candidates =
-            Candidates::new(StreamIndex { index: &index, stream: 1 }, (0..1000).map(|id: i32| id.into()));
-        assert_eq!(candidates.find(b"0500", 1000), [499, 500]);
-        assert_eq!(candidates.find(b"0500", 500), [499]);
-        assert_eq!(candidates.find(b"shared", 1000), [0; 0]);
-        assert_eq!(candidates.visited, 2 + 2 + 1000);
-        assert_eq!(candidates.find(b"shared", 20), Vec::from_iter(0..20));
-        assert_eq!(candidates.visited, 1004 + 21 + 20);
-    }
 }
