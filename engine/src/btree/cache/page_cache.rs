@@ -494,7 +494,7 @@ mod tests {
                     assert_eq!(reader.if_cached(|view| view.get_key_value(&key, 0).is_ok()), Ok(true));
                 }
             }
-            let checks = store.tree.pager.reads.checks.load(Relaxed);
+            let checks = store.working.tree.pager.reads.checks.load(Relaxed);
             assert!(expected.contains(&checks), "{checks} checks");
         }
     }

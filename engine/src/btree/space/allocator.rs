@@ -147,8 +147,8 @@ mod tests {
         schedules.defragmenter.request(Goal::Erase);
         for expected in [Preference::ShortFile, Preference::FewWrites] {
             schedules.run_slices(&mut store, now, false, &mut || now).unwrap();
-            assert!(!store.tree.defragmentation.is_running());
-            assert_eq!(store.tree.preference(), expected);
+            assert!(!store.working.tree.defragmentation.is_running());
+            assert_eq!(store.working.tree.preference(), expected);
             schedules.defragmenter.stop(now);
         }
     }

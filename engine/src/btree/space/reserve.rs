@@ -477,10 +477,10 @@ mod tests {
     fn ample_disk_space_holds_a_second_file_and_a_log() {
         let file = std::sync::Arc::new(crate::tests::memory_file());
         let store = crate::Store::open(file, crate::Options::default()).unwrap();
-        let needed = (store.tree.pager.file_pages() + LOG_PAGES) * PAGE_BYTES as u64;
+        let needed = (store.working.tree.pager.file_pages() + LOG_PAGES) * PAGE_BYTES as u64;
         for (available, expected) in [(None, true), (Some(needed), true), (Some(needed - 1), false)] {
-            store.tree.pager.growth.set_disk_bytes(available);
-            assert_eq!(store.tree.has_ample_disk_space(), expected, "{available:?}");
+            store.working.tree.pager.growth.set_disk_bytes(available);
+            assert_eq!(store.working.tree.has_ample_disk_space(), expected, "{available:?}");
         }
     }
 }

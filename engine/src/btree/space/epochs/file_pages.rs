@@ -407,12 +407,14 @@ mod tests {
         store.checkpoint_now().unwrap();
         put_large(&mut store);
         put_large(&mut store);
-        let list = |store: &Store| (store.tree.pages.file.awaiting.as_ptr(), store.tree.replaced_bytes());
+        let list = |store: &Store| {
+            (store.working.tree.pages.file.awaiting.as_ptr(), store.working.tree.replaced_bytes())
+        };
         let before = list(&store);
         assert!(before.1 > 0);
 
-        store.tree.begin_growth().unwrap().run().unwrap();
-        store.tree.take_back_borrowed();
+        store.working.tree.begin_growth().unwrap().run().unwrap();
+        store.working.tree.take_back_borrowed();
         assert_eq!(list(&store), before);
     }
 }
