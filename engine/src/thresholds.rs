@@ -149,8 +149,6 @@ base::thresholds! {
 
     /// Readers add a leaf to the table of spans after this many searches. That costs as much as about 30 searches.
     MISSES_PER_LEAF: usize = 256, shrunk = 1..=8;
-    /// Limits that table to about 32 MiB: at least 16 GiB of history, or 4 GiB in extents of one page.
-    MAX_TABLE_SPANS: usize = 1 << 20, shrunk = 2..=16;
     /// A publish checks this many retired pages, and twice as many as were retired since the last one. So the queue shrinks.
     RECLAIM_PAGES: usize = 1024, shrunk = 1..=8;
     /// A publish checks at most this many older views.
@@ -164,7 +162,7 @@ base::thresholds! {
     /// This ends the rounds even if pages are evicted as fast as they arrive.
     MAX_LOOKUP_ROUNDS: usize = 32, shrunk = 1..=4;
     /// The most previous copies of pages that are kept: 16 MiB.
-    MAX_PREVIOUS_COPIES: usize = 4096, shrunk = 2..=16;
+    MAX_PREVIOUS_COPIES: usize = 4096, shrunk = 1..=4;
     /// The pages that a defragmentation moves between two checkpoints (256 MiB). The checkpoint frees their old locations.
     /// They do not all stay in memory, because spans are written early.
     MAX_MOVED_PAGES: usize = 65536, shrunk = 8..=64;

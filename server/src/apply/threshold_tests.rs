@@ -22,6 +22,7 @@ use crate::watch::ChangedKeys;
 const BATCHES: usize = 12;
 /// The seeds share this many histories, so that few runs with the real thresholds are needed.
 const HISTORIES: u64 = 3;
+const MAX_FURTHER_SEEDS: u64 = 60;
 
 /// The revisions that watchers have received, or were told to read from the history.
 #[derive(Clone, Default)]
@@ -98,11 +99,14 @@ fn every_path_is_taken_and_its_planted_bug_is_found() {
         BTreeMap::from_iter((0..HISTORIES).map(|history| (history, Draw::real().run(|| run(history)))));
     let passes = |seed| run(seed % HISTORIES) == expected[&(seed % HISTORIES)];
     let paths = Paths::default();
-    for seed in test_size::seeds(0..sized(10, 100)) {
-        assert!(paths.run(seed, || passes(seed)), "seed {seed}");
-    }
+    let run_seed = |seed| assert!(paths.run(seed, || passes(seed)), "seed {seed}");
+    let count = sized(6, 100);
+    test_size::seeds(0..count).for_each(run_seed);
     if test_size::has_usual_seeds() {
-        assert_eq!(paths.untaken(ONLY_IN_SERVER), [""; 0]);
-        assert_eq!(paths.undetected(ONLY_IN_SERVER, passes), [""; 0]);
+        paths.assert_complete(
+            ONLY_IN_SERVER.to_vec(),
+            passes,
+            (count..count + MAX_FURTHER_SEEDS).map(run_seed),
+        );
     }
 }

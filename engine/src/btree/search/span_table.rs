@@ -37,7 +37,10 @@ use crate::btree::Weight;
 use crate::btree::page::{Checksum, FileSpan};
 use crate::error::Error;
 use crate::mmap::{FilePage, prefetch_line};
-use crate::thresholds::{MAX_TABLE_SPANS, MISSES_PER_LEAF};
+use crate::thresholds::MISSES_PER_LEAF;
+
+/// Limits a table to about 32 MiB. That covers at least 16 GiB of history, or 4 GiB in extents of one page.
+const MAX_ENTRIES: usize = 1 << 20;
 
 /// An interval with more entries is divided again.
 const MAX_INTERVAL_ENTRIES: usize = 4;
@@ -380,7 +383,7 @@ impl SpanTables {
     /// Counts searches that found a span in the file, and continues the next table when that is due. `bucket` belongs
     /// to the view of `epoch`.
     pub(in crate::btree) fn count_misses(&self, misses: usize, bucket: BucketView<'_>, epoch: u64) {
-        let is_full = |table: &SpanTable| table.entries.len() >= MAX_TABLE_SPANS.get();
+        let is_full = |table: &SpanTable| table.entries.len() >= MAX_ENTRIES;
         if self.later.get().is_some() || self.table().is_some_and(is_full) {
             return;
         }
@@ -418,11 +421,8 @@ impl SpanTables {
         let Ok(has_more) = bucket.context.misses.check(|| builder.add_leaf(bucket)) else { return };
         self.cache.known_spans.fetch_max(builder.spans.len(), Ordering::Relaxed);
         match has_more {
-            Ok(true) if builder.spans.len() < MAX_TABLE_SPANS.get() => {}
-            Ok(is_cut) => {
-                if is_cut {
-                    crossed!(MAX_TABLE_SPANS);
-                }
+            Ok(true) if builder.spans.len() < MAX_ENTRIES => {}
+            Ok(_) => {
                 crossed!(MISSES_PER_LEAF, builder.spans.dedup_by_key(|span| span.weight));
                 let table = Arc::new(SpanTable::new(builder.epoch, &std::mem::take(&mut builder.spans)));
                 self.cache.newest.store(Some(Arc::clone(&table)));

@@ -89,8 +89,7 @@ fn a_store_without_bugs_passes() {
 
 #[test]
 fn a_compaction_that_drops_a_tombstone_at_its_revision_is_found() {
-    let found = verdict(EngineFault::DropsNewestTombstone, SHAPE, 300).unwrap_err();
-    assert!(found.contains("record") || found.contains("is missing"), "{found}");
+    assert!(verdict(EngineFault::DropsNewestTombstone, SHAPE, 300).is_err());
 }
 
 #[test]

@@ -15,6 +15,8 @@ use run::{Run, Shape};
 use crate::campaign::{by_size, on_all_cores, on_all_cores_with_real_thresholds, scaled};
 
 const SEEDS: u64 = 20;
+/// Further seeds run only while a path or a bug is missing.
+const MAX_SEEDS: u64 = 100;
 const OPERATIONS: u64 = 100_000;
 
 /// With the real thresholds, and with compactions that are so rare that keys have long histories.
@@ -86,18 +88,17 @@ fn random_history(seed: u64) -> Result<(), String> {
 #[test]
 fn random_histories_agree_with_the_model_on_every_path() {
     let paths = Paths::default();
-    let seeds = test_size::seeds(1..1 + scaled(SEEDS).max(12));
-    on_all_cores(seeds, |seed| paths.run(seed, || random_history(seed))).unwrap();
-
-    if test_size::has_usual_seeds() {
-        // Only Linux has the unnamed files in which an export sorts.
-        let has_unnamed_files = cfg!(all(target_os = "linux", not(feature = "portable")));
-        let mut untaken = paths.untaken(TABLE);
-        untaken.retain(|name| has_unnamed_files || *name != SORTER_BLOCK_BYTES.row().name);
-        let undetected = paths.undetected(TABLE, |seed| random_history(seed).is_ok());
-        assert!(
-            untaken.is_empty() && undetected.is_empty(),
-            "untaken: {untaken:?}, undetected: {undetected:?}"
-        );
+    let run_seeds = |seeds| on_all_cores(seeds, |seed| paths.run(seed, || random_history(seed))).unwrap();
+    let count = scaled(SEEDS).max(12);
+    run_seeds(test_size::seeds(1..1 + count));
+    if !test_size::has_usual_seeds() {
+        return;
     }
+
+    // Only Linux has the unnamed files in which an export sorts.
+    let has_unnamed_files = cfg!(all(target_os = "linux", not(feature = "portable")));
+    let mut rows = TABLE.to_vec();
+    rows.retain(|row| has_unnamed_files || *row != SORTER_BLOCK_BYTES.row());
+    let further_runs = (1 + count..MAX_SEEDS).map(|seed| _ = run_seeds(seed..seed + 1));
+    paths.assert_complete(rows, |seed| random_history(seed).is_ok(), further_runs);
 }

@@ -123,6 +123,13 @@ impl Model {
         }
     }
 
+    /// Releases without a base also dropped the records that the compact revision itself had replaced.
+    pub(crate) fn drop_replaced_at_compaction(&mut self) {
+        let compact = self.compact;
+        let newest = BTreeSet::from_iter(self.newest(compact).map(|record| (record.main, record.sub)));
+        self.retain(|record| record.main != compact || newest.contains(&(record.main, record.sub)));
+    }
+
     /// Returns to an earlier state.
     pub(crate) fn roll_back(&mut self, revision: i64, compact: i64) {
         (self.revision, self.compact) = (revision, compact);
@@ -164,7 +171,7 @@ impl Model {
     pub(crate) fn forget(&mut self, compact: i64) {
         let kept: BTreeSet<(i64, i64)> =
             self.kept(compact, i64::MAX).into_iter().map(|record| (record.main, record.sub)).collect();
-        self.retain(|record| kept.contains(&(record.main, record.sub)));
+        self.retain(|record| record.main >= compact || kept.contains(&(record.main, record.sub)));
     }
 
     pub(crate) fn range(&self, range: &KeyRange, at: i64) -> Vec<&Record> {

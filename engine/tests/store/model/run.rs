@@ -11,6 +11,7 @@ use engine::{
     Applied, BackgroundWrite, BackgroundWriteDone, BackgroundWriter, BaseShape, Change, Error, KeyRange,
     Options, OsFile, Store, StoredForm, StoredImport, SweepStep, Swept, View, Write, WriteHints,
 };
+use harness::test_support::memory_dir;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use scheduled::Maintenance;
@@ -34,7 +35,7 @@ pub(crate) struct Shape {
     pub(crate) restart: f64,
     /// Chance that all pinned views are checked.
     pub(crate) check_pinned_views: f64,
-    /// Chance that a value is an extent of its own, or fills much of one.
+    /// Chance that a value is an extent of its own, or fills much of one. A write is long with the same chance.
     pub(crate) large: f64,
     /// The first entries are those of a release that had no base, whose last compaction may be unfinished.
     pub(crate) earlier_entries: usize,
@@ -50,7 +51,7 @@ pub(crate) struct Shape {
     pub(crate) spill: f64,
     /// If the file is larger, reads find most pages missing.
     pub(crate) memory_bytes: Option<u64>,
-    /// Exports can sort in temporary files.
+    /// Exports can sort in temporary files, and the file system reports its free space.
     pub(crate) has_directory: bool,
     /// The engine's schedules choose the maintenance. Otherwise the run calls its parts at random.
     pub(crate) is_scheduled: bool,
@@ -105,7 +106,10 @@ fn text(error: Error) -> String {
 
 impl Run {
     pub(crate) fn new(seed: u64, shape: Shape) -> Run {
-        let file = harness::fake_disk::memory_file();
+        let file = match shape.has_directory {
+            true => tempfile::tempfile_in(memory_dir()).unwrap(),
+            false => harness::fake_disk::memory_file(),
+        };
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let keys = (0..shape.keys)
             .map(|number| match rng.random_bool(shape.long) {
@@ -309,7 +313,8 @@ impl Run {
     }
 
     fn write(&mut self) -> Check {
-        let count = [1, 1, 1, 2, 7][self.rng.random_range(0..5)];
+        let is_long = Run::happens(&mut self.rng, self.shape.large);
+        let count = if is_long { 60 } else { [1, 1, 1, 2, 7][self.rng.random_range(0..5)] };
         let ops = (0..count).map(|_| self.random_op()).collect();
         self.apply(Entry::Write(ops))
     }
@@ -550,6 +555,9 @@ impl Run {
         let unused = open(&harness::fake_disk::memory_file(), self.shape).map_err(text)?;
         let scanned = self.rng.random_range(0..=2 * self.model.compact.max(0));
         std::mem::replace(&mut self.store, unused).close_as_earlier_release(scanned).map_err(text)?;
+        if scanned > self.model.compact {
+            self.model.drop_replaced_at_compaction();
+        }
         self.restart()
     }
 
@@ -559,6 +567,8 @@ impl Run {
         self.swept.clear();
         self.pinned.clear();
         self.store.checkpoint_now().map_err(text)?;
+        while self.store.release_memory() {}
+        agree!(self.store.memory_bytes(), 0, "memory without changes and views");
         self.store.shrink_file().map_err(text)
     }
 

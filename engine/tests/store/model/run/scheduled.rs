@@ -20,7 +20,9 @@ pub(super) struct Maintenance {
 impl Maintenance {
     pub(super) fn new() -> Maintenance {
         let now = Instant::now();
-        Maintenance { schedules: Schedules::new(CheckpointPolicy::default(), now), now, write: None }
+        let mut schedules = Schedules::new(CheckpointPolicy::default(), now);
+        schedules.defragmenter.enable_automatic(now);
+        Maintenance { schedules, now, write: None }
     }
 
     pub(super) fn finish(&mut self, store: &mut Store) -> Check {
