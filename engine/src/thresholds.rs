@@ -113,7 +113,7 @@ base::thresholds! {
     /// The most plain bytes in a job, plus one extent. A longer backlog is left to a rewrite.
     MAX_JOB_BYTES: usize = 4 << 20, shrunk = 16 << 10..=256 << 10;
     /// A thread gets at least this many extents of a job, which take much longer than its start.
-    MIN_PART_EXTENTS: usize = 16, shrunk = 1..=2;
+    MIN_PART_EXTENTS: usize = 16, shrunk = 1..=1;
     /// After this many plain values in a row that do not compress, only a sample of them is tried.
     MAX_UNCOMPRESSED_VALUES: u32 = 64, shrunk = 1..=4;
     /// A dictionary of this length seldom stays in the cache of a core, so its sources are prefetched.

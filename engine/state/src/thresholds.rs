@@ -30,8 +30,8 @@ base::thresholds! {
     LEASES_PER_RECORD: usize = 1 << 16, shrunk = 1..=2;
     /// A restore writes its history in batches of this size. After each, index pages are copied again when they change.
     RESTORED_BATCH_BYTES: usize = 16 << 20, shrunk = 4 << 10..=32 << 10;
-    /// A restore writes a checkpoint at this many dirty bytes, if its keys arrive in order.
-    MAX_RESTORED_DIRTY_BYTES: usize = 64 << 20, shrunk = 16 << 10..=128 << 10;
+    /// A restore writes a checkpoint at this many dirty bytes, unless the memory demands an earlier one.
+    MAX_RESTORED_DIRTY_BYTES: usize = usize::MAX, shrunk = 16 << 10..=128 << 10;
 
     // `HashKV`.
 

@@ -133,9 +133,9 @@ impl Job {
     /// Like [`Job::encode`], for all extents. The results after a part that has stopped early are discarded.
     fn encode_in_parallel(&self, parts: usize, encoder: &mut Encoder, id: u64) -> Result<Encoded, Error> {
         let parts: Vec<_> = self.extents.chunks(self.extents.len().div_ceil(parts)).collect();
-        crossed!(MIN_PART_EXTENTS, let parts = Vec::from_iter(parts.into_iter().rev()));
         thread::scope(|scope| {
             let spawn = |part| {
+                crossed!(MIN_PART_EXTENTS, let id = id + 1);
                 let mut encoder = encoder.fixed_copy();
                 let encode = move || {
                     // So much new history means that writes may soon wait for it.

@@ -17,6 +17,8 @@ const COMPRESSED_BATCH_BYTES: usize = 4 << 20;
 const MAX_DIRTY_BYTES: usize = 256 << 20;
 /// Keys that arrive in any order change most leaves between two checkpoints, so they get this fraction of the memory.
 const MEMORY_DIVISOR: u64 = 4;
+/// The limit for keys that arrive in order, whose leaves are written once.
+const SORTED_DIRTY_BYTES: usize = 64 << 20;
 
 /// Writes and compresses a store in the background. Dropping it waits for the write in progress.
 pub struct RestoreWriter {
@@ -41,16 +43,14 @@ impl RestoreWriter {
 
     pub(crate) fn for_sorted_keys() -> RestoreWriter {
         let writer = RestoreWriter::start();
-        RestoreWriter {
-            max_dirty_bytes: writer.max_dirty_bytes.min(MAX_RESTORED_DIRTY_BYTES.get()),
-            ..writer
-        }
+        RestoreWriter { max_dirty_bytes: writer.max_dirty_bytes.min(SORTED_DIRTY_BYTES), ..writer }
     }
 
     /// Starts the next write if one is due.
     pub fn after_change(&mut self, store: &mut Store) -> Result<(), Error> {
         let due = store.checkpoint_backlog();
-        let max_dirty_bytes = self.max_dirty_bytes.min(store.max_dirty_bytes());
+        let max_dirty_bytes =
+            self.max_dirty_bytes.min(store.max_dirty_bytes()).min(MAX_RESTORED_DIRTY_BYTES.get());
         self.held_bytes = self.held_bytes.min(due.whole_bytes);
         let has_full_batch = due.whole_bytes - self.held_bytes >= RESTORED_BATCH_BYTES.get();
         if !has_full_batch && due.dirty_bytes < max_dirty_bytes {

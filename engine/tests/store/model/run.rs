@@ -314,9 +314,16 @@ impl Run {
 
     fn write(&mut self) -> Check {
         let is_long = Run::happens(&mut self.rng, self.shape.large);
-        let count = if is_long { 60 } else { [1, 1, 1, 2, 7][self.rng.random_range(0..5)] };
+        let count = if is_long { 120 } else { [1, 1, 1, 2, 7][self.rng.random_range(0..5)] };
         let ops = (0..count).map(|_| self.random_op()).collect();
-        self.apply(Entry::Write(ops))
+        self.apply(Entry::Write(ops))?;
+        // Compression finds several new extents only before the sweep or a checkpoint has taken them.
+        if is_long && self.maintenance.is_none() {
+            self.finish_background_work()?;
+            self.publish()?;
+            self.advance_checkpoint()?;
+        }
+        Ok(())
     }
 
     fn random_op(&mut self) -> Op {
