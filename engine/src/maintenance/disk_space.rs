@@ -17,13 +17,20 @@ pub(super) struct GrowthSchedule {
     retry_at: Instant,
     /// A checkpoint has used and freed pages since the last attempt.
     has_new_checkpoint: bool,
+    /// The file has grown for the early write that is due.
+    has_grown_for_extents: bool,
     /// Set while such a write runs: the state at its start.
     running: Option<DiskState>,
 }
 
 impl GrowthSchedule {
     pub(super) fn new(now: Instant) -> GrowthSchedule {
-        GrowthSchedule { retry_at: now, has_new_checkpoint: false, running: None }
+        GrowthSchedule {
+            retry_at: now,
+            has_new_checkpoint: false,
+            has_grown_for_extents: false,
+            running: None,
+        }
     }
 
     pub(super) fn checkpoint_completed(&mut self) {
@@ -57,6 +64,20 @@ impl GrowthSchedule {
 
         let growth = store.working.tree.begin_growth()?;
         self.retry_at = now + RETRY_INTERVAL;
+        self.running = Some(state);
+        Some(BackgroundWrite::Growth(Box::new(growth)))
+    }
+
+    /// Starts a write if the early write that is due would have to grow the file while commits wait. The changes that
+    /// arrive meanwhile do not postpone that early write again.
+    pub(super) fn begin_before_extents(&mut self, store: &mut Store) -> Option<BackgroundWrite> {
+        let tree = &mut store.working.tree;
+        let state = tree.disk_state();
+        if std::mem::take(&mut self.has_grown_for_extents) || !state.can_grow() {
+            return None;
+        }
+        let growth = tree.begin_growth_for_values()?;
+        self.has_grown_for_extents = true;
         self.running = Some(state);
         Some(BackgroundWrite::Growth(Box::new(growth)))
     }

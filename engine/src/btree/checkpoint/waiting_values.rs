@@ -1,6 +1,7 @@
 //! The large values that are only in the arena, and that no background write has taken yet.
 //!
-//! They are only counted. An early write finds them in the pages that were copied since the oldest one was put.
+//! They are only counted. An early write finds them in the pages that were copied since the oldest one was put. That
+//! visits all waiting values, of which the limit for changes in memory allows some thousands.
 
 use base::thresholds::crossed;
 

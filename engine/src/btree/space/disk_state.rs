@@ -5,6 +5,7 @@
 //! | attempt | from | on success | on failure |
 //! |---|---|---|---|
 //! | a [`FileGrowth`], an early write or a spill ([`NeededPages::provide`]) | any | `Available` | `Low` or `Full` |
+//! | after an early write, for the next one | any | no change | no change |
 //! | between the chunks of any write ([`Growth::grow_as_requested`]) | `Available` | no change | `Low` |
 //! | the writer ([`Tree::secure_reserve`]) | `Available`, `Low` | no change | `Low` or `Full` |
 //! | before a large write is accepted ([`Tree::make_room_to_add`]) | any | no change | no change |
@@ -21,6 +22,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use super::allocator::Preference;
 use super::file_space::FileSpace;
+use super::freelist::Freelist;
 use super::reserve::PATH_PAGES;
 use crate::btree::Tree;
 use crate::btree::checkpoint::chunk_writer::WriteContext;
@@ -192,14 +194,34 @@ impl NeededPages {
         if self.reserve == 0 {
             return Ok(());
         }
-        space.ensure_consecutive(self.span_pages, self.longest_span.max(1))?;
-        // Half of the reserve must be usable for extents, which hold the records of deletions.
-        let half = (self.reserve - self.key_span) / 2;
-        space.ensure_consecutive(self.span_pages + half, half.min(EXTENT_PAGES.into()) as u32)?;
+        for (pages, span_pages) in self.gaps() {
+            space.ensure_consecutive(pages, span_pages)?;
+        }
         if self.key_span == 0 {
             return Ok(());
         }
         space.ensure_span(self.dirty + self.key_span)
+    }
+
+    /// The pages that must be in gaps, and the length of those.
+    fn gaps(self) -> [(u64, u32); 2] {
+        // Half of the reserve must be usable for extents, which hold the records of deletions.
+        let half = (self.reserve - self.key_span) / 2;
+        let extent_pages = half.clamp(1, EXTENT_PAGES.into()) as u32;
+        [(self.span_pages, self.longest_span.max(1)), (self.span_pages + half, extent_pages)]
+    }
+
+    /// Whether [`NeededPages::provide`] would not grow the file.
+    fn is_provided(self, freelist: &Freelist) -> bool {
+        let has_gaps = || {
+            self.gaps()
+                .into_iter()
+                .all(|(pages, span_pages)| freelist.missing_in_spans(pages, span_pages) == 0)
+                && (self.key_span == 0
+                    || freelist.used_end() + self.dirty + self.key_span <= freelist.pages())
+        };
+        freelist.free_pages() >= self.dirty + self.reserve.max(self.future)
+            && (self.reserve == 0 || has_gaps())
     }
 }
 
@@ -231,6 +253,26 @@ impl Tree {
         let future = if self.disk_state().can_grow() { 0 } else { self.future_dirty_pages() };
         let needed = NeededPages { future, ..self.needed_pages() };
         Some(FileGrowth { context: WriteContext::new(self), freelist: self.borrow_freelist(), needed })
+    }
+
+    /// The growth that the next early write would otherwise make on the writer's thread, if it needs one.
+    pub(crate) fn begin_growth_for_values(&mut self) -> Option<FileGrowth> {
+        if self.has_background_write() || self.early_bytes() == 0 || self.check_usable().is_err() {
+            return None;
+        }
+        self.list_new_pages();
+        let needed = NeededPages { future: self.future_dirty_pages(), ..self.needed_pages() };
+        if needed.is_provided(self.pages.file.freelist()?) {
+            return None;
+        }
+        Some(FileGrowth { context: WriteContext::new(self), freelist: self.borrow_freelist(), needed })
+    }
+
+    /// Adds the pages by which the file has grown to the freelist, unless the file should become shorter.
+    pub(super) fn list_new_pages(&mut self) {
+        if self.preference() == Preference::FewWrites {
+            self.pages.file.lengthen(self.pager.file_pages());
+        }
     }
 
     /// For the dirty pages and the reserve.
@@ -320,7 +362,7 @@ impl Tree {
             return Ok(true);
         };
         let needed = self.pages_to_write() + pages + self.gap_pages_for_deletions();
-        if self.pages.file.freelist().is_none() {
+        if self.pages.file.freelist().is_none() || self.pages.has_pinned_spans() {
             return Ok(needed <= available);
         }
         let has_gaps = self.make_gaps(needed, (EXTENT_PAGES / 2).into())?

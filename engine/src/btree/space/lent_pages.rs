@@ -30,7 +30,6 @@ use crate::btree::page::span::{self, SPAN_HEADER_BYTES};
 use crate::btree::page::{Checksum, FileSpan, SpanRef, Value, ValueWord};
 use crate::btree::pager::{Pager, new_buffer};
 use crate::btree::search::descent::Descent;
-use crate::btree::space::allocator::Preference;
 use crate::btree::space::disk_state::NeededPages;
 use crate::btree::{Tree, Weight};
 use crate::error::Error;
@@ -308,7 +307,8 @@ impl Tree {
     }
 
     /// Lends pages until `bytes` are unused, or takes all unused ones back if that is zero. The reserve stays free, and
-    /// the file grows if it must. Nothing is lent while a background write has the freelist, or on a full disk.
+    /// the file grows if it must and no other thread is using it. Nothing is lent while a background write has the
+    /// freelist, or on a full disk.
     pub(crate) fn lend_pages(&mut self, bytes: u64) -> Result<(), Error> {
         let wanted = if self.disk_state().can_grow() { bytes / PAGE_BYTES as u64 } else { 0 };
         let shared = Arc::clone(&self.lent);
@@ -340,7 +340,10 @@ impl Tree {
         }
         if lent.pages < wanted / GROWTH_DIVISOR {
             let missing = wanted / GROWTH_DIVISOR - lent.pages;
-            let grown = LockedFile::new(&*self.file, &self.pager).lengthen(all, missing, self.grow_pages);
+            // An early write may be using the file, and its disk may hang.
+            let Some(file) = LockedFile::try_new(&*self.file, &self.pager) else { return Ok(()) };
+            let grown = file.lengthen(all, missing, self.grow_pages);
+            drop(file);
             match grown {
                 Ok(end) => self.pages.file.lengthen(end),
                 // The values then stay in memory, and the next background write finds the disk full.
@@ -367,9 +370,7 @@ impl Tree {
         needed: NeededPages,
         lengths: &[u32],
     ) -> Result<Vec<LentSpan>, Error> {
-        if self.preference() == Preference::FewWrites {
-            self.pages.file.lengthen(self.pager.file_pages());
-        }
+        self.list_new_pages();
         let mut space = context.file_space(self.pages.file.freelist_mut());
         let allocated = self.pager.run_write(|| {
             needed.provide(&mut space)?;

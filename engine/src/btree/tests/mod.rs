@@ -4,7 +4,7 @@
 mod corruption;
 mod defragment;
 mod disk_failures;
-mod early_values;
+mod early_writes;
 mod forged;
 mod lost_writes;
 mod model;

@@ -84,13 +84,17 @@ pub fn sweep(store: &mut Store) -> Result<(), Error> {
     Ok(())
 }
 
+/// Later writes need revisions too.
+const MAX_RAISED_REVISION: i64 = i64::MAX - (1 << 50);
+
 /// Compacts a store during a restore: to `compact_revision` if it is not yet there, or as `compacted` specifies. The sweep
 /// is left to the store's maintenance.
 pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -> Result<(), Error> {
     let compact_revision = match compacted {
         Compacted::AsSaved => compact_revision,
         Compacted::AfterRaisingBy(revisions) => {
-            let Some(newest) = store.revision().max(compact_revision).checked_add(revisions) else {
+            let raised = store.revision().max(compact_revision).checked_add(revisions);
+            let Some(newest) = raised.filter(|newest| *newest <= MAX_RAISED_REVISION) else {
                 return Err(Error::Target(format!("there are no {revisions} revisions after its last one")));
             };
             store.bump_revision(newest)?;

@@ -291,12 +291,14 @@ impl Epochs {
         self.sweep_views();
     }
 
-    /// Like [`Epochs::sweep_views`], and also lets spans use the recently freed slots. Returns whether work remains.
+    /// Like [`Epochs::sweep_views`], and also lets spans use the recently freed slots. Returns whether work remains,
+    /// which it does until each older view has been checked.
     pub(crate) fn sweep(&mut self) -> bool {
         self.file.release_ended_pins();
+        self.views.begin_round();
         self.sweep_views();
         self.slots.free_recent();
-        self.is_reclaiming()
+        self.is_reclaiming() || self.views.is_in_round()
     }
 
     /// Drops views without readers and frees the pages that only they pinned, with bounded work.
