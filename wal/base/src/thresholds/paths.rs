@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use super::draw::lock;
 use super::{Draw, Row};
 
-/// A bug must be found with one of this many seeds that reach it.
+/// One search for a bug tries this many of the seeds that reach it.
 const MAX_SEEDS_PER_BUG: usize = 12;
 
 /// The seeds that a model has run with shrunk thresholds, and the paths that each has taken.
@@ -47,9 +47,6 @@ impl Paths {
             let mut reaching = Vec::from_iter(runs.iter().filter(|(_, draw)| draw.has_reached_bug(**row)));
             reaching.sort_by_key(|(seed, draw)| (std::cmp::Reverse(draw.uses(**row)), *seed));
             let still_passes = |&&(seed, _): &&(u64, Draw)| {
-                if lock(&self.misses).contains(&(row.name, seed)) {
-                    return true;
-                }
                 println!("seed {seed} with the bug of {}", row.name);
                 let draw = Draw::with_bug(seed, **row);
                 let has_passed =
@@ -59,7 +56,9 @@ impl Paths {
                 lock(&self.misses).extend(has_missed.then_some((row.name, seed)));
                 has_missed
             };
-            !reaching.is_empty() && reaching.iter().take(MAX_SEEDS_PER_BUG).all(still_passes)
+            let is_untried = |(seed, _): &&&(u64, Draw)| !lock(&self.misses).contains(&(row.name, *seed));
+            !reaching.is_empty()
+                && reaching.iter().filter(is_untried).take(MAX_SEEDS_PER_BUG).all(still_passes)
         };
         rows.iter().filter(is_undetected).map(|row| row.name).collect()
     }

@@ -23,7 +23,7 @@ const SEEDS_PER_CLOCKS: u64 = 6;
 const RUN_STEPS: [usize; 4] = [40, 2, 30, 2];
 const OUTCOMES: [&str; 3] = ["direct load", "repeated large closure", "acknowledgment in a transaction"];
 /// Further seeds run only while a path or a bug is missing.
-const MAX_ROUNDS: u64 = 8;
+const MAX_FURTHER_SEEDS: u64 = 170;
 
 #[test]
 fn every_path_is_taken_and_its_planted_bug_is_found() {
@@ -36,7 +36,7 @@ fn every_path_is_taken_and_its_planted_bug_is_found() {
 
     let of_state =
         state::thresholds::TABLE.iter().filter(|row| !state::thresholds::ONLY_IN_SERVER.contains(row));
-    let mut rows = Vec::from_iter(graven::THRESHOLDS.iter().chain(of_state).copied());
+    let rows = Vec::from_iter(graven::THRESHOLDS.iter().chain(of_state).copied());
     let passes = |seed| {
         // A planted bug may also make the store hang.
         let (done, is_done) = mpsc::channel();
@@ -47,17 +47,12 @@ fn every_path_is_taken_and_its_planted_bug_is_found() {
         is_done.recv_timeout(TIMEOUT).is_ok()
     };
     // The store's own thread also compacts, so a seed does not always take the same paths.
-    for round in 1.. {
-        let (untaken, undetected) = (paths.untaken(&rows), paths.undetected(&rows, passes));
-        let missing = Vec::from_iter(OUTCOMES.into_iter().filter(|outcome| !outcomes.contains(outcome)));
-        rows.retain(|row| untaken.contains(&row.name) || undetected.contains(&row.name));
-        if rows.is_empty() && missing.is_empty() {
-            return;
-        }
-        assert!(round < MAX_ROUNDS, "untaken: {untaken:?}, undetected: {undetected:?}, unseen: {missing:?}");
-        for seed in round * seeds..(round + 1) * seeds {
-            paths.run(seed, || run_seed(seed, &mut outcomes));
-        }
+    let mut further = seeds..seeds + MAX_FURTHER_SEEDS;
+    let further_runs = further.by_ref().map(|seed| paths.run(seed, || run_seed(seed, &mut outcomes)));
+    paths.assert_complete(rows, passes, further_runs);
+    while let Some(missing) = OUTCOMES.into_iter().find(|outcome| !outcomes.contains(outcome)) {
+        let seed = further.next().unwrap_or_else(|| panic!("no seed has a {missing}"));
+        paths.run(seed, || run_seed(seed, &mut outcomes));
     }
 }
 

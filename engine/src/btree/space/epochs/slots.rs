@@ -150,7 +150,7 @@ impl Slots {
             self.recent.push(slots.first);
         } else {
             if slots.pages == 1 {
-                crossed!(MAX_RECENT_SLOTS);
+                crossed!(MAX_RECENT_SLOTS, return);
             }
             self.free.free(slots);
             self.resident.free(slots);

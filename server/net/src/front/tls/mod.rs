@@ -202,7 +202,8 @@ impl Tls {
         let has_new_rules = std::mem::replace(rules_version, version) != version;
         let previous = Arc::clone(certified.value());
         // Files that were only read again have the same chain, and the key belongs to it.
-        let has_new_chain = certified.refresh("certificate and key") && certified.value().cert != previous.cert;
+        let has_new_chain =
+            certified.refresh("certificate and key") && certified.value().cert != previous.cert;
         if has_new_chain || has_new_rules {
             match build_configs(&self.settings, certified, rules) {
                 Ok(built) => *config = built,
