@@ -333,7 +333,7 @@ mod tests {
     #[test]
     fn the_rate_covers_the_log() {
         // Without the log's bytes the rate would be the minimum, 1 MiB a second.
-        let slice_seconds = SCRUBBED_SLICE_BYTES.real() as f64 / f64::from(32 << 20);
+        let slice_seconds = SLICE_BYTES as f64 / f64::from(32 << 20);
         let pause = pause_in_the_log(Duration::from_secs(2));
         assert!(pause.as_secs_f64() < 2.0 * slice_seconds, "{pause:?} after a slice");
         // A longer interval lowers the rate.
