@@ -1,4 +1,4 @@
-//! The sizes, counts and shares that choose a path through the engine. See [`base::thresholds`].
+//! The sizes, counts and shares that choose a path through the engine. See [`mod@base::thresholds`].
 //!
 //! Any combination of shrunk values is valid, also for a file that was written with others. The model in
 //! `tests/store/model` takes every path, and finds the bug that is planted in it.

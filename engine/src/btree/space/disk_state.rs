@@ -225,7 +225,7 @@ impl NeededPages {
     }
 }
 
-/// A background write that only grows the file. Call [`Tree::take_back_borrowed`] after it.
+/// A background write that only grows the file. Call `Tree::take_back_borrowed` after it.
 #[must_use]
 pub struct FileGrowth {
     context: WriteContext,

@@ -78,7 +78,7 @@ impl CopiedRecords<'_> {
         while self.extent()?.is_some_and(|extent| extent.last() < Some(revision)) {
             passed_extents += 1;
             if passed_extents == EXTENTS_BEFORE_SEEK.get() {
-                crossed!(EXTENTS_BEFORE_SEEK, return Ok(None));
+                crossed!(EXTENTS_BEFORE_SEEK);
                 self.seek(revision)?;
             } else {
                 self.enter_next_extent()?;
