@@ -147,6 +147,11 @@ impl Tree {
         self.pages.sweep()
     }
 
+    /// Like [`Tree::reclaim_pages`], without a bound.
+    pub(crate) fn reclaim_all_pages(&mut self) {
+        self.pages.sweep_all();
+    }
+
     /// Whether pages are about to become free, so that the file need not grow.
     pub(crate) fn is_reclaiming(&self) -> bool {
         self.pages.is_reclaiming()

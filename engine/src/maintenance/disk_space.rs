@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::btree::DiskState;
+use crate::btree::{DiskState, FileGrowth};
 use crate::error::Error;
 use crate::mvcc::{BackgroundWrite, Store};
 
@@ -68,9 +68,9 @@ impl GrowthSchedule {
         Some(BackgroundWrite::Growth(Box::new(growth)))
     }
 
-    /// Starts a write if the early write that is due would have to grow the file while commits wait. The changes that
+    /// Starts a growth if the early write that is due would have to grow the file while commits wait. The changes that
     /// arrive meanwhile do not postpone that early write again.
-    pub(super) fn begin_before_extents(&mut self, store: &mut Store) -> Option<BackgroundWrite> {
+    pub(super) fn begin_before_extents(&mut self, store: &mut Store) -> Option<FileGrowth> {
         let tree = &mut store.working.tree;
         let state = tree.disk_state();
         if std::mem::take(&mut self.has_grown_for_extents) || !state.can_grow() {
@@ -79,7 +79,7 @@ impl GrowthSchedule {
         let growth = tree.begin_growth_for_values()?;
         self.has_grown_for_extents = true;
         self.running = Some(state);
-        Some(BackgroundWrite::Growth(Box::new(growth)))
+        Some(growth)
     }
 
     /// Whether an attempt comes before a checkpoint that is due. Steady writes to a full file always make one due, and

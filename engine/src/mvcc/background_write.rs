@@ -82,6 +82,8 @@ impl BackgroundWrite {
 /// With compression, it also compresses the next batch of extents, which a later write then stores.
 pub struct ExtentWrite {
     early: Option<Box<btree::EarlyWrite>>,
+    /// It takes the place of an early write for which the file is too short.
+    growth: Option<Box<btree::FileGrowth>>,
     compression: Option<Box<Job>>,
 }
 
@@ -93,7 +95,7 @@ pub struct ExtentWriteDone {
 
 impl ExtentWrite {
     pub(super) fn of(early: btree::EarlyWrite) -> ExtentWrite {
-        ExtentWrite { early: Some(Box::new(early)), compression: None }
+        ExtentWrite { early: Some(Box::new(early)), growth: None, compression: None }
     }
 
     /// Writes the extents in long chunks, and keeps those of a file that exceeds the memory out of the page cache. Only
@@ -113,6 +115,12 @@ impl ExtentWrite {
         // Compression is first, because its view should be short-lived, and its failure must return the lent pages.
         if let Some(job) = self.compression {
             done.compression = Some(Box::new(job.run(pace)?));
+        }
+        // The next early write reports a lack of space.
+        if let Some(Err(error)) = self.growth.map(|growth| growth.run())
+            && !error.is_lack_of_space()
+        {
+            return Err(error);
         }
         if let Some(early) = self.early {
             done.early = Some(Box::new(early.run(pace)?));
@@ -148,7 +156,13 @@ impl Store {
         if early.is_none() && compression.is_none() {
             return None;
         }
-        Some(ExtentWrite { early, compression })
+        Some(ExtentWrite { early, growth: None, compression })
+    }
+
+    /// Like [`Store::begin_extents`], but grows the file instead of writing extents.
+    pub(crate) fn begin_compression_with(&mut self, growth: btree::FileGrowth, bytes: usize) -> ExtentWrite {
+        let compression = self.begin_compression(bytes).map(Box::new);
+        ExtentWrite { early: None, growth: Some(Box::new(growth)), compression }
     }
 
     /// Like [`Store::begin_extents`], without waiting for compression.

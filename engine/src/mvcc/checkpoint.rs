@@ -178,6 +178,7 @@ impl Store {
             let done = checkpoint.run(&mut |_| ())?;
             self.end_checkpoint(done)?;
             self.publish();
+            self.working.tree.reclaim_all_pages();
             while self.release_memory() {}
         }
         Ok(())

@@ -98,7 +98,7 @@ impl Tree {
 
     fn publish_and_reclaim(&mut self) {
         drop(self.publish());
-        while self.pages.sweep() {}
+        self.pages.sweep_all();
     }
 
     /// Makes the working state durable. After a lack of space the write is still open. Any other error poisons the

@@ -377,7 +377,7 @@ impl Tree {
     /// Grows the file until it has room for `pages` further dirty pages beside the reserve, and for values of
     /// `longest_span` consecutive pages among them.
     pub(crate) fn make_room_to_add(&mut self, pages: u64, longest_span: u64) -> Result<Room, Error> {
-        while self.pages.sweep() {}
+        self.pages.sweep_all();
         let needed = self.allocated_and_dirty_pages() + pages + self.reserve_pages_with(pages);
         if !self.has_room_to_add(pages) && !self.grow_to(needed)? {
             return Ok(Room::Lacking);
@@ -429,7 +429,7 @@ impl Tree {
 
     /// Grows the file until it holds the deletion of one key, whose record takes `key_pages` consecutive pages or is short.
     pub(crate) fn make_room_to_delete_key(&mut self, key_pages: u64) -> Result<Room, Error> {
-        while self.pages.sweep() {}
+        self.pages.sweep_all();
         if !self.grow_to(self.pages_needed_to_delete_key(key_pages))? {
             return Ok(Room::Lacking);
         }
@@ -445,7 +445,7 @@ impl Tree {
     /// Grows the file until [`Tree::pages_for_deletions`] has `pages`. The records of long keys take `span_pages` of
     /// them.
     pub(crate) fn make_room_to_delete(&mut self, pages: u64, span_pages: u64) -> Result<Room, Error> {
-        while self.pages.sweep() {}
+        self.pages.sweep_all();
         let key_span = self.key_span_pages();
         if pages > self.pages_for_deletions()
             && !self.grow_to(self.pages_needed_before_deletions() + key_span + pages)?

@@ -295,7 +295,7 @@ impl Tree {
 
     /// Whether the next checkpoint fits with `single_pages` more pages, and with new `values` of these lengths in pages.
     pub(crate) fn room_for_values(&mut self, single_pages: u64, values: &[u64]) -> Room {
-        while self.pages.sweep() {}
+        self.pages.sweep_all();
         let pages = single_pages + values.iter().sum::<u64>();
         if pages > self.deletion_room_pages() {
             return Room::Lacking;

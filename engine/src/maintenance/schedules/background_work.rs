@@ -222,7 +222,7 @@ impl Schedules {
             if self.is_full_speed { max_early_write_bytes() } else { self.checkpoints.new_extent_bytes };
         let bytes = wanted_bytes.clamp(EARLY_WRITE_BYTES.get(), max_early_write_bytes());
         if are_extents_due && let Some(growth) = self.growth.begin_before_extents(store) {
-            return Some(growth);
+            return Some(BackgroundWrite::Extents(store.begin_compression_with(growth, bytes)));
         }
         if are_extents_due && let Some(write) = store.begin_extents(bytes) {
             return Some(BackgroundWrite::Extents(write));

@@ -182,16 +182,14 @@ fn compacting(tick: Duration) -> Fixture {
 fn the_file_grows_for_an_early_write_in_the_background() {
     let Fixture { mut store, mut schedules, now, .. } =
         Fixture::new(CheckpointPolicy::default(), Duration::ZERO);
-    let mut early_writes = 0;
     loop {
         schedules.run_slices(&mut store, now, false, &mut || now).unwrap();
         let file_bytes = store.sizes().file_bytes;
         let Some(write) = schedules.begin_write(&mut store, now, false).unwrap() else { break };
         assert_eq!(store.sizes().file_bytes, file_bytes);
-        early_writes += usize::from(matches!(write, crate::BackgroundWrite::Extents(_)));
         schedules.complete_write(&mut store, write.run(&mut |_| ()), now).unwrap();
     }
-    assert!(early_writes > 0);
+    assert!(store.checkpoint_backlog().whole_bytes < 4 << 20, "most of the 16 MiB are written");
 }
 
 #[test]

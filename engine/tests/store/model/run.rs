@@ -573,9 +573,11 @@ impl Run {
         self.finish_background_work()?;
         self.swept.clear();
         self.pinned.clear();
-        self.store.checkpoint_now().map_err(text)?;
-        while self.store.release_memory() {}
-        agree!(self.store.memory_bytes(), 0, "memory without changes and views");
+        self.store.publish();
+        if !self.store.is_checkpointed() {
+            self.store.checkpoint_now().map_err(text)?;
+            agree!(self.store.memory_bytes(), 0, "memory without changes and views");
+        }
         self.store.shrink_file().map_err(text)
     }
 

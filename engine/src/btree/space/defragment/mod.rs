@@ -200,7 +200,7 @@ impl Tree {
     /// Starts a defragmentation that takes little time, and returns whether it would gain enough. It moves pages only
     /// if they are few and much of the file is free. Otherwise it only cuts off the free pages at the end.
     pub(crate) fn defragment_begin_quick(&mut self) -> bool {
-        while self.pages.sweep() {}
+        self.pages.sweep_all();
         let Some(freelist) = self.pages.file.freelist() else { return false };
         let in_use = self.pages.file.in_use();
         let file_pages = self.pager.file_pages();

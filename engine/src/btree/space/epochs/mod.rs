@@ -291,14 +291,18 @@ impl Epochs {
         self.sweep_views();
     }
 
-    /// Like [`Epochs::sweep_views`], and also lets spans use the recently freed slots. Returns whether work remains,
-    /// which it does until each older view has been checked.
+    /// Like [`Epochs::sweep_views`], and also lets spans use the recently freed slots. Returns whether work remains.
     pub(crate) fn sweep(&mut self) -> bool {
         self.file.release_ended_pins();
-        self.views.begin_round();
         self.sweep_views();
         self.slots.free_recent();
-        self.is_reclaiming() || self.views.is_in_round()
+        self.is_reclaiming()
+    }
+
+    /// Frees all pages that no view needs any more, for a caller that must know the free space.
+    pub(crate) fn sweep_all(&mut self) {
+        self.views.drop_all_unheld(&mut self.to_reclaim);
+        while self.sweep() {}
     }
 
     /// Drops views without readers and frees the pages that only they pinned, with bounded work.

@@ -59,13 +59,11 @@ pub(in crate::btree) struct Views {
     checkpoint_epoch: Option<u64>,
     /// The index in `pins` at which the next sweep resumes.
     sweep_at: usize,
-    /// The checks that are left of a round over all older views.
-    checks_left: usize,
 }
 
 impl Views {
     pub(super) fn new(view: Arc<View>) -> Views {
-        Views { pins: vec![Pin::new(view)], checkpoint_epoch: None, sweep_at: 0, checks_left: 0 }
+        Views { pins: vec![Pin::new(view)], checkpoint_epoch: None, sweep_at: 0 }
     }
 
     pub(in crate::btree) fn newest(&self) -> &Arc<View> {
@@ -124,15 +122,12 @@ impl Views {
         true
     }
 
-    /// Begins a round over all older views, unless one is in progress.
-    pub(super) fn begin_round(&mut self) {
-        if !self.is_in_round() {
-            self.checks_left = self.pins.len() - 1;
+    /// Like [`Views::drop_unheld`], for all older views.
+    pub(super) fn drop_all_unheld(&mut self, to_reclaim: &mut Vec<Vec<Garbage>>) {
+        self.sweep_at = 0;
+        for _ in 0..self.pins.len().div_ceil(CHECKED_VIEWS.get()) {
+            self.drop_unheld(to_reclaim);
         }
-    }
-
-    pub(super) fn is_in_round(&self) -> bool {
-        self.checks_left > 0
     }
 
     /// Checks some of the older views, and drops those that nothing else holds. Their pages go to `to_reclaim`.
@@ -157,7 +152,6 @@ impl Views {
             }
         }
         self.pins.drain(held_end..to);
-        self.checks_left = self.checks_left.saturating_sub((to - from).max(1));
 
         // The sweep wraps around before the newest view, which readers release only after the next publish.
         let has_unchecked_views = held_end + 1 < self.pins.len();
