@@ -265,6 +265,9 @@ impl Tree {
         if needed.is_provided(self.pages.file.freelist()?) {
             return None;
         }
+        // These pages must also be a quarter of the file that has grown.
+        let future = needed.future.max(FUTURE_DIRTY_PAGES.min(self.allocated_and_dirty_pages() / 3));
+        let needed = NeededPages { future, ..needed };
         Some(FileGrowth { context: WriteContext::new(self), freelist: self.borrow_freelist(), needed })
     }
 
