@@ -162,7 +162,8 @@ fn overrides(profile: &str) -> BTreeMap<String, String> {
 #[test]
 fn packages_are_built_without_the_exceptions_of_release() {
     let (release, dist) = (overrides("release"), overrides("dist"));
-    for name in release.keys() {
+    // Packages keep the checks.
+    for name in release.keys().filter(|name| !name.ends_with(".overflow-checks")) {
         let best = if name.ends_with(".opt-level") { "3" } else { "1" };
         assert_eq!(dist.get(name).map(String::as_str), Some(best), "{name} of the profile dist");
     }
