@@ -35,6 +35,11 @@ impl GrowthSchedule {
 
     pub(super) fn checkpoint_completed(&mut self) {
         self.has_new_checkpoint = true;
+        self.has_grown_for_extents = false;
+    }
+
+    pub(super) fn extents_begun(&mut self) {
+        self.has_grown_for_extents = false;
     }
 
     /// Starts a write if one is due. A defragmentation leaves enough consecutive pages by itself.
@@ -73,7 +78,7 @@ impl GrowthSchedule {
     pub(super) fn begin_before_extents(&mut self, store: &mut Store) -> Option<FileGrowth> {
         let tree = &mut store.working.tree;
         let state = tree.disk_state();
-        if std::mem::take(&mut self.has_grown_for_extents) || !state.can_grow() {
+        if self.has_grown_for_extents || !state.can_grow() {
             return None;
         }
         let growth = tree.begin_growth_for_values()?;

@@ -265,9 +265,10 @@ impl Tree {
         if needed.is_provided(self.pages.file.freelist()?) {
             return None;
         }
-        // These pages must also be a quarter of the file that has grown.
-        let future = needed.future.max(FUTURE_DIRTY_PAGES.min(self.allocated_and_dirty_pages() / 3));
-        let needed = NeededPages { future, ..needed };
+        // These pages must also be a quarter of the file that has grown. But they are not worth a failure.
+        let spare = self.available_pages().map_or(u64::MAX, |_| self.ample_pages());
+        let future = FUTURE_DIRTY_PAGES.min(self.allocated_and_dirty_pages() / 3).min(spare);
+        let needed = NeededPages { future: future.max(needed.future), ..needed };
         Some(FileGrowth { context: WriteContext::new(self), freelist: self.borrow_freelist(), needed })
     }
 

@@ -225,6 +225,7 @@ impl Schedules {
             return Some(BackgroundWrite::Extents(store.begin_compression_with(growth, bytes)));
         }
         if are_extents_due && let Some(write) = store.begin_extents(bytes) {
+            self.growth.extents_begun();
             return Some(BackgroundWrite::Extents(write));
         }
 
