@@ -112,8 +112,12 @@ impl Subject {
                 model.insert(key.clone(), subject.put(&key, 2 + usize::from(number % 4 == 3), mark, 0));
             }
             subject.store.checkpoint_now().unwrap();
-            let written = subject.store.begin_extents(usize::MAX).unwrap().run(&mut |_| ()).unwrap();
-            subject.store.end_extents(written).unwrap();
+            // A job may take only a part.
+            while subject.store.has_values_to_compress() {
+                subject.store.publish();
+                let written = subject.store.begin_extents(usize::MAX).unwrap().run(&mut |_| ()).unwrap();
+                subject.store.end_extents(written).unwrap();
+            }
         }
         assert!(subject.store.saved_bytes() > 50_000);
         for group in 0..GROUPS {
