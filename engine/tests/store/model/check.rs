@@ -10,8 +10,8 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::check;
+use super::inputs::MAX_SHORT_KEY_BYTES;
 use super::naive::{Model, Record};
-use super::run::MAX_SHORT_KEY_BYTES;
 
 pub(crate) type Check = Result<(), String>;
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod canaries;
 mod check;
+mod inputs;
 mod naive;
 mod run;
 
