@@ -33,6 +33,9 @@ const SKIPPED_REVISIONS: i64 = 100_000_000_000;
 /// The range of the random part of such a raise.
 const RANDOM_REVISIONS: u64 = 1 << 40;
 
+/// No recovery raises the revision further, because later writes need revisions too.
+pub(crate) const MAX_RAISED_REVISION: i64 = i64::MAX / 2;
+
 /// The first revision with 15 digits. Clients in Lua, such as APISIX, round those.
 const FIRST_ROUNDED: i64 = 100_000_000_000_000;
 /// Revisions a second. At the fast rate 14 digits would last three years, so it ends after two. The slow one then
@@ -173,7 +176,7 @@ pub fn after_restore(last: i64, now: Duration) -> Option<i64> {
     } else {
         during(YEAR_2020, now, ROUNDED_RATE)
     };
-    let is_usable = |next: &i64| last < *next && *next < i64::MAX / 2;
+    let is_usable = |next: &i64| last < *next && *next <= MAX_RAISED_REVISION;
     let by_chance = || {
         let random = RandomState::new().hash_one(now) % RANDOM_REVISIONS;
         last.checked_add(SKIPPED_REVISIONS + random.cast_signed()).filter(is_usable)

@@ -170,6 +170,11 @@ fn s27_snapshot_restore_is_atomic() {
         (&garbled, &["--skip-hash-check"], "page 3 is corrupt"),
         (b"dear diary", &["--skip-hash-check"], "not a bbolt database"),
         (&saved, &["--bump-revision=5"], "--mark-compacted required if --revision-bump > 0"),
+        (
+            &saved,
+            &["--bump-revision=4611686018427387904", "--mark-compacted"],
+            "--bump-revision is too large",
+        ),
         (&saved, &["--initial-cluster=a=http://a:1"], "couldn't find local name \"default\""),
     ] {
         let (_, err, code) = restore(bytes, more);

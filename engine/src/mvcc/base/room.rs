@@ -55,6 +55,8 @@ pub(crate) struct Shortage {
     pub(crate) blanked_to: Revision,
     /// The last checkpoint has found no space.
     pub(crate) is_overfull: bool,
+    /// A step was refused because a background write had the free pages. So would the next one be, until that ends.
+    pub(super) awaits_write: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -254,10 +256,12 @@ impl Sweep {
 
     /// Whether the disk allows a step to begin in the background.
     pub(super) fn has_room_to_begin(&self, working: &Working, purpose: SweepPurpose) -> bool {
-        working.tree.disk_state().can_grow()
-            || (self.is_quiet(working)
-                && !self.awaits_checkpoint(working, purpose)
-                && !self.has_tried_all_forms(working, purpose))
+        if working.tree.disk_state().can_grow() {
+            return !self.shortage.awaits_write || !working.tree.is_writing();
+        }
+        self.is_quiet(working)
+            && !self.awaits_checkpoint(working, purpose)
+            && !self.has_tried_all_forms(working, purpose)
     }
 
     fn is_quiet(&self, working: &Working) -> bool {
@@ -300,7 +304,8 @@ impl Sweep {
                     awaits_checkpoint,
                 });
             }
-            Room::Lacking | Room::Unknown => {}
+            Room::Lacking => {}
+            Room::Unknown => self.shortage.awaits_write = true,
         }
         Ok(fits == Room::Found)
     }

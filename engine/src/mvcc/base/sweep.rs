@@ -427,6 +427,7 @@ impl Sweep {
         if !self.has_room_to_begin(working, purpose) {
             return Ok(None);
         }
+        self.shortage.awaits_write = false;
         let Some(plan) = self.plan_step(working, compressor, purpose, true)? else { return Ok(None) };
         self.running.extend(plan.partitions.iter().map(|bytes| Plan::decode(bytes).start.to_vec()));
         Ok(Some(plan))

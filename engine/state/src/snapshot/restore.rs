@@ -12,6 +12,7 @@ use engine::{EtcdRecord, ImportError, Revision, Store, StoredImport, SystemBucke
 use prost::Message as _;
 
 use crate::bolt::{BucketStream, Reader, Source};
+use crate::lost_revisions::MAX_RAISED_REVISION;
 use crate::snapshot::restore_writer::{RestoreWriter, checkpoint_if_needed};
 use crate::snapshot::{Error, Membership, each_record, invalid_record, name_key};
 
@@ -84,9 +85,6 @@ pub fn sweep(store: &mut Store) -> Result<(), Error> {
     Ok(())
 }
 
-/// Later writes need revisions too.
-const MAX_RAISED_REVISION: i64 = i64::MAX - (1 << 50);
-
 /// Compacts a store during a restore: to `compact_revision` if it is not yet there, or as `compacted` specifies. The sweep
 /// is left to the store's maintenance.
 pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -> Result<(), Error> {
@@ -95,7 +93,9 @@ pub fn compact(store: &mut Store, compact_revision: i64, compacted: Compacted) -
         Compacted::AfterRaisingBy(revisions) => {
             let raised = store.revision().max(compact_revision).checked_add(revisions);
             let Some(newest) = raised.filter(|newest| *newest <= MAX_RAISED_REVISION) else {
-                return Err(Error::Target(format!("there are no {revisions} revisions after its last one")));
+                return Err(Error::Target(format!(
+                    "--bump-revision is too large: the revision may be raised to at most {MAX_RAISED_REVISION}"
+                )));
             };
             store.bump_revision(newest)?;
             newest
