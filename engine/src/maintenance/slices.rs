@@ -20,6 +20,9 @@ const BUSY_BUDGET: Duration = Duration::from_micros(250);
 /// Under load, the pause after a step as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 3;
 
+/// A step that takes this long has been interrupted, for example by a pause of the virtual machine.
+const INTERRUPTED_AFTER: Duration = Duration::from_secs(1);
+
 /// A member is idle if it has applied nothing for this long.
 pub(super) const IDLE_AFTER: Duration = Duration::from_millis(2);
 
@@ -121,9 +124,9 @@ impl SliceScheduler {
         self.first = (kind as usize + 1) % KINDS.len();
     }
 
-    /// Starts the pause after a step that took `worked`.
+    /// Starts the pause after a step that took `worked`. After an interruption, maintenance is as late as the requests.
     pub(super) fn ended(&mut self, now: Instant, worked: Duration) {
-        self.pause_until = now + worked * PAUSE_FACTOR;
+        self.pause_until = if worked < INTERRUPTED_AFTER { now + worked * PAUSE_FACTOR } else { now };
     }
 }
 
@@ -203,6 +206,15 @@ mod tests {
         assert_eq!(slices.budget(now, false), None);
         assert_eq!(slices.budget(now, true), Some(IDLE_BUDGET));
         assert_eq!(slices.budget(now + IDLE_AFTER, false), Some(IDLE_BUDGET));
+    }
+
+    #[test]
+    fn an_interrupted_step_has_no_pause() {
+        let now = Instant::now();
+        let mut slices = SliceScheduler::new(now);
+        slices.observe_applied(1, now);
+        slices.ended(now, Duration::from_secs(600));
+        assert_eq!(slices.budget(now, false), Some(BUSY_BUDGET));
     }
 
     #[test]
