@@ -144,14 +144,14 @@ pub use mmap::{ForkDetector, Map, remaining_stack_bytes, try_mincore};
 #[cfg(feature = "testing")]
 pub use mvcc::testing;
 pub use mvcc::{
-    Applied, BackgroundWrite, BackgroundWriteDone, BaseHeads, BaseShape, Change, ChangeKind, ChangeRef,
-    Changes, Checkpoint, CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents,
-    DeferredChanges, End, Erased, EtcdRecord, ExportedRecords, ExtentWrite, ExtentWriteDone, FinishedWrite,
-    FoundKey, HashKv, HashProgress, HashWalk, Head, HeldView, History, ImportError, Inspection, Item,
-    KeyRange, KeySizes, KeyValueRef, KeyValues, MAX_PUT_BYTES, MetaPage, Observer, OpenInfo, Range,
-    ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, SortedLeaseKeys, Steps, Store, StoreEvent,
-    StoredChange, StoredForm, StoredImport, StoredRecord, SweepStep, Swept, SystemBucket, View, Write,
-    WriteHints, applied, audit, check, inspect,
+    Applied, BackgroundWrite, BackgroundWriteDone, BaseShape, Change, ChangeKind, ChangeRef, Changes,
+    Checkpoint, CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents, DeferredChanges, End,
+    Erased, EtcdRecord, ExportedRecords, ExtentWrite, ExtentWriteDone, FinishedWrite, FoundKey, HashKv,
+    HashProgress, HashWalk, Head, HeldView, History, ImportError, Inspection, Item, KeyRange, KeySizes,
+    KeyValueRef, KeyValues, MAX_PUT_BYTES, MetaPage, Observer, OpenInfo, Range, ReadAhead, Reader, Revision,
+    RevisionError, Sizes, Slice, SortedLeaseKeys, Steps, Store, StoreEvent, StoredChange, StoredForm,
+    StoredImport, StoredRecord, SweepStep, Swept, SystemBucket, View, Write, WriteHints, applied, audit,
+    check, inspect,
 };
 #[cfg(any(test, feature = "testing"))]
 pub use page_counts::{PageCounts, count_pages};

@@ -58,7 +58,9 @@ base::thresholds! {
     // Reads.
 
     /// After this many deleted keys, a range searches for the next existing one by counts.
-    MAX_DELETED_IN_A_ROW: usize = 128, shrunk = 1..=4;
+    MAX_DELETED_IN_A_ROW: usize = 16, shrunk = 1..=4;
+    /// At an old revision that search reads the later history, if it has at most this size for each of those keys.
+    HISTORY_BYTES_PER_DELETED: u64 = 256, shrunk = 256..=1 << 20;
     /// A range with batches of this size is likely to continue, so it prefetches the next batch and the next leaf.
     LONG_BATCH_KEYS: usize = 16, shrunk = 2..=8;
     /// Up to this many keys a range is short: its pages stay cached like those of gets.
@@ -75,8 +77,13 @@ base::thresholds! {
     PARALLEL_HEADS: usize = 128, shrunk = 1..=3;
     /// The gets that wait for the device together. Each round repeats those that still miss a page.
     PARALLEL_GETS: usize = 64, shrunk = 1..=8;
-    /// The most lookups in the base that another thread prepares for the writer. This bounds their memory.
-    MAX_PREPARED_HEADS: usize = 32 << 10, shrunk = 1..=16;
+    /// A partition gets its hash tables after one lookup for this many entries. Building them then takes about as long as
+    /// those lookups have.
+    BUILT_ENTRIES_PER_LOOKUP: usize = 32, shrunk = 4..=1024;
+    /// A longer run has no hash table.
+    MAX_TABLE_RUN_BYTES: usize = 16 << 20, shrunk = 8 << 10..=1 << 20;
+    /// A count looks up the blind puts of a partition if it has this many keys for each. Otherwise it reads all its keys.
+    KEYS_PER_BLIND_LOOKUP: usize = 16, shrunk = 1..=4;
     /// The keys of a lease are copied in pieces of about this size.
     LEASE_PIECE_BYTES: usize = 64 << 10, shrunk = 32..=512;
     /// The long keys of a lease are sorted in memory up to this size.

@@ -97,9 +97,6 @@ base::thresholds! {
 
     // Groups and the log.
 
-    /// A caller looks up the keys of its write from this many on. For fewer, the pages above their leaves would take too
-    /// long to verify once more.
-    MIN_PREPARED_KEYS: usize = 64, shrunk = 2..=4;
     /// The keys of this many entries are looked up together. Their leaves stay in the CPU's cache until they are applied.
     LOOKUP_ENTRIES: usize = 128, shrunk = 1..=3;
     /// A larger group would only delay its first request.

@@ -57,10 +57,14 @@ impl Store {
     /// Finds and offers cached positions on the writer's own thread, and reads their missing leaves together. A small
     /// store skips this. The missing pages of the sorted base are read together too.
     pub fn prepare_writes<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
-        if self.puts_may_wait_for_base() {
-            let keys = Vec::from_iter(keys);
-            self.load_keys(keys.clone());
+        if self.working.tables.current.is_none() && !self.puts_may_wait_for_base() {
             return self.offer_positions_of(keys);
+        }
+        let keys = Vec::from_iter(keys);
+        if self.puts_may_wait_for_base() {
+            self.load_keys(keys.clone());
+        } else if keys.len() >= MIN_KEYS {
+            self.contents().prefetch_entries(&keys[..keys.len().min(MAX_KEYS)]);
         }
         self.offer_positions_of(keys);
     }

@@ -76,7 +76,11 @@ impl Store {
     pub fn exclusive_view(&mut self) -> Result<View, Error> {
         self.assert_no_partial_write();
         self.end_load()?;
-        Ok(View::new(self.working.tree.publish(), self.exclusive_state()))
+        Ok(View::new(
+            self.working.tree.publish(),
+            self.exclusive_state(),
+            self.working.tables.current.clone(),
+        ))
     }
 
     /// Moves the changes of the exclusive write from memory to the file. Errors are as in
@@ -139,6 +143,8 @@ impl Store {
         self.working.tree.abort_exclusive()?;
         self.exclusive = None;
         self.working.state = self.published;
+        // The heads of the write stay in their filters, which does no harm.
+        self.working.tables.current = self.reader.view().shared_tables();
         self.load.roll_back();
         self.sweep.roll_back();
         self.working.appender.roll_back(self.durable.appended());

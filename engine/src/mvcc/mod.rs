@@ -20,7 +20,7 @@ mod system;
 mod working;
 mod write;
 
-pub use self::base::{BaseHeads, BaseShape, SweepStep, Swept};
+pub use self::base::{BaseShape, SweepStep, Swept};
 pub(crate) use self::base::{SweepPace, SweepPurpose};
 pub use background_write::{BackgroundWrite, BackgroundWriteDone, ExtentWrite, ExtentWriteDone};
 pub use cached_positions::WriteHints;

@@ -6,7 +6,7 @@ use base::mutants::fault;
 use base::threads::CoreCount;
 
 use super::append::{Appended, Appender};
-use super::base::{DirectLoad, Sweep};
+use super::base::{DirectLoad, Sweep, WorkingTables};
 use super::checkpoint::WritePosition;
 use super::compression::{Compressor, Retained};
 use super::exclusive_write::ExclusiveWrite;
@@ -84,7 +84,7 @@ pub struct Store {
 
 impl Store {
     /// Opens the newest durable state, or creates an empty store in an empty file. Reads the meta page and
-    /// no keys, unless the store is of a release that had no base. Such a release refuses the file after the next
+    /// the list of partitions, but no keys, unless the store is of a release that had no base. Such a release refuses the file after the next
     /// checkpoint.
     pub fn open(file: Arc<dyn File>, options: Options) -> Result<Store, Error> {
         Store::of_tree(Tree::open(file, options)?)
@@ -107,16 +107,20 @@ impl Store {
                 state.revision
             )));
         }
-        fault!(Mutant::RevisionGoesBack, let state = {
-            let retained = Retained::default();
-            let mut last = Contents::of_writer(&tree, newest, &state, &retained).records(Revision::new(newest, 0));
+        let reader = Reader::new(View::new(tree.publish(), state, None));
+        let tables = WorkingTables::new(tree.pager().process_memory());
+        let working =
+            Working { tree, state, appender: Appender::default(), retained: Retained::default(), tables };
+        fault!(Mutant::RevisionGoesBack, let working = {
+            let mut last = working.contents_at(newest).records(Revision::new(newest, 0));
             let is_deletion = state.compact == newest && last.try_next()?.is_some_and(|r| r.is_tombstone());
-            State { revision: state.revision - i64::from(is_deletion), ..state }
+            drop(last);
+            Working { state: State { revision: state.revision - i64::from(is_deletion), ..state }, ..working }
         });
 
-        let reader = Reader::new(View::new(tree.publish(), state));
+        let state = working.state;
         let mut store = Store {
-            working: Working { tree, state, appender: Appender::default(), retained: Retained::default() },
+            working,
             writes: WriteState::default(),
             exclusive: None,
             load: DirectLoad::default(),
@@ -133,6 +137,8 @@ impl Store {
         if needs_upgrade {
             store.upgrade()?;
             store.publish();
+        } else {
+            store.show_working_state();
         }
         Ok(store)
     }
@@ -202,14 +208,18 @@ impl Store {
         let state = self.working.state;
         fault!(Mutant::IndexStoredLate, let state = State { applied: self.durable_applied(), ..state });
         self.working.tree.set_meta(state.encode());
-        self.published = self.working.state;
-        let txn = self.working.tree.publish();
-        self.reader.publish(View::new(txn, self.working.state));
+        self.show_working_state();
         self.working.tree.after_publish();
-        self.offer_base_heads(super::BaseHeads::default());
         if self.has_spills {
             self.end_spills();
         }
+    }
+
+    fn show_working_state(&mut self) {
+        self.working.update_tables();
+        self.published = self.working.state;
+        let Working { tree, state, tables, .. } = &mut self.working;
+        self.reader.publish(View::new(tree.publish(), *state, tables.current.clone()));
     }
 
     /// Sets a key of a system bucket.

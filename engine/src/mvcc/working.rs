@@ -2,6 +2,7 @@
 
 use super::Contents;
 use super::append::Appender;
+use super::base::WorkingTables;
 use super::compression::Retained;
 use super::layout::state::State;
 use crate::btree::Tree;
@@ -13,6 +14,7 @@ pub(crate) struct Working {
     pub(super) appender: Appender,
     /// The values that were decompressed through [`Working::contents`] since the last write or publish.
     pub(super) retained: Retained,
+    pub(super) tables: WorkingTables,
 }
 
 impl Working {
@@ -24,7 +26,7 @@ impl Working {
     /// The contents, whose last change has this revision.
     #[inline]
     pub(super) fn contents_at(&self, revision: i64) -> Contents<'_> {
-        Contents::of_writer(&self.tree, revision, &self.state, &self.retained)
+        Contents::of_writer(self, revision)
     }
 
     pub(super) fn compaction_pending(&self) -> bool {

@@ -344,6 +344,9 @@ impl<'s> Write<'s> {
             store.working.tree.reserve_mut().copied_key_bytes = base.copied_key_bytes;
         }
 
+        if stored.is_none() {
+            store.working.tables.add_head(key);
+        }
         next.link = previous.link;
         store.writes.scratch.clear();
         next.encode(&mut store.writes.scratch);
@@ -464,11 +467,7 @@ impl Store {
                 (Some(exact.head), is_in_base)
             }
             None => {
-                let prepared = self.sweep.base_heads.get(key, &self.working.state.base);
-                let head = match prepared.filter(|_| previous.stored.is_none()) {
-                    Some(head) => head,
-                    None => contents.base_state(key, Numbers::Exact)?.map(|found| found.head),
-                };
+                let head = contents.base_state(key, Numbers::Exact)?.map(|found| found.head);
                 (head, head.is_some())
             }
         };

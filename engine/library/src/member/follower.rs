@@ -128,6 +128,7 @@ impl Replica {
         let store = Store::open(file.clone(), engine::Options::default());
         let mut store = store.map_err(|error| paths.of_engine(error))?;
         store.set_process_memory((options.read_memory)());
+        store.set_max_table_bytes(options.max_write_memory_bytes());
         store.measure_unswept().map_err(|error| paths.of_engine(error))?;
         let (machine, _worker) = Machine::new(store, paths.clone(), data_dir, options)?;
         let mut replica = Replica { file, log, machine, identity, replayed: 0 };

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use base::thresholds::crossed;
 use entries::SpaceEffect;
 use state::kv::{Header, RequestIds};
 
@@ -11,7 +10,6 @@ use super::queue::{Queue, Queued};
 use super::request::{NewEntry, Origin, Request};
 use super::ticket::{Outcome, ResultCell};
 use super::{Error, Expired, Response};
-use crate::thresholds::MIN_PREPARED_KEYS;
 
 /// Proposes for the callers and for the member's own tasks.
 pub(crate) struct Proposals {
@@ -55,18 +53,7 @@ impl Proposals {
     pub(crate) fn submit(&self, request: Request<'_>) -> Result<Pending<'_>, Error> {
         let queue = self.queue()?;
         let origin = request.origin;
-        let mut entry = self.new_entry(request)?;
-        // This thread would only wait, so it takes a part of the work from the one that commits. That part is small for
-        // the sorted keys of a load.
-        let keys = entry.spans.iter().map(|span| span.read(&entry.data).key());
-        if keys.len() >= MIN_PREPARED_KEYS.get() && !keys.clone().is_sorted() && queue.is_busy() {
-            crossed!(MIN_PREPARED_KEYS);
-            let keys = keys.map(|key| entry.data.slice_ref(key));
-            // The check follows the view, so that closing keeps the directory locked for the lookups.
-            let view = self.shared.reader.view();
-            self.shared.check()?;
-            entry.base_heads = Some(Box::new(view.find_base_heads(keys)));
-        }
+        let entry = self.new_entry(request)?;
         let (request, result) = Queued::new(Some(entry));
         queue.push(request, origin)?;
         Ok(Pending { queue, shared: &self.shared, result })

@@ -244,12 +244,6 @@ impl Queue {
         }
     }
 
-    /// Whether a new request would wait for another round.
-    pub(super) fn is_busy(&self) -> bool {
-        let state = lock(&self.state);
-        state.committer.is_none() || !state.requests.is_empty()
-    }
-
     pub(super) fn len(&self) -> usize {
         lock(&self.state).requests.len()
     }

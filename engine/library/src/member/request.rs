@@ -73,8 +73,6 @@ pub(crate) struct NewEntry {
     pub(crate) request_bytes: usize,
     /// Its puts and deletions, in `data`.
     pub(crate) spans: Vec<Span>,
-    /// The lookups that its caller has made.
-    pub(crate) base_heads: Option<Box<engine::BaseHeads>>,
     pub(crate) ended_lease: Option<i64>,
     pub(crate) conditions: Option<Box<Conditions>>,
     pub(crate) tables: Vec<TableCheck>,
@@ -247,7 +245,6 @@ impl<'a> Request<'a> {
             space_effect: self.space_effect,
             request_bytes,
             spans,
-            base_heads: None,
             ended_lease: if let Body::EndLease(id) = self.body { Some(id) } else { None },
             conditions: self.conditions,
             tables: self.tables,

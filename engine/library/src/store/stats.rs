@@ -13,6 +13,8 @@ use crate::{Result, Revision, reserved};
 
 /// The keys outside of all keyspaces that the search for names visits one by one.
 const MAX_VISITED_KEYS: usize = 16 << 10;
+/// The most keyspaces that it lists. In keys like `ID/profile`, each looks like one.
+const MAX_KEYSPACES: usize = 16 << 10;
 
 /// The sizes of a store, from [`Store::stats`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,8 +22,9 @@ const MAX_VISITED_KEYS: usize = 16 << 10;
 pub struct Stats {
     /// The data of the whole store.
     pub data: DataStats,
-    /// The data of each table and keyspace that has keys or history, by its name. In a store with over 16,384 keys
-    /// outside of all keyspaces, it can lack a keyspace whose name begins like those keys or has a control character.
+    /// The data of each table and keyspace that has keys or history, by its name. It has all tables, and at least
+    /// the first 16,384 keyspaces. In a store with over 16,384 keys outside of all keyspaces, it can lack a keyspace whose
+    /// name begins like those keys or has a control character.
     pub tables: BTreeMap<String, DataStats>,
     /// The length of the database file. Writes since the last checkpoint are only in the log.
     pub database_bytes: u64,
@@ -135,7 +138,10 @@ fn table_prefixes(contents: Contents<'_>) -> Result<BTreeSet<Vec<u8>>, engine::E
     let mut visited = 0;
     // The first key since the last keyspace that has the first byte of the current key.
     let mut first_outside = Vec::new();
-    while let Some(key) = from.map_or(Ok(None), |from| contents.first_stored_key(&from))? {
+    let max_prefixes = prefixes.len() + MAX_KEYSPACES;
+    while prefixes.len() < max_prefixes
+        && let Some(key) = from.map_or(Ok(None), |from| contents.first_stored_key(&from))?
+    {
         let after_prefix = |len: usize| match key.get(..len).map(|prefix| KeyRange::prefix(prefix).end) {
             None => Some(successor(&key)),
             Some(End::Before(end)) => Some(end),

@@ -98,3 +98,14 @@ fn stats_find_the_tables_among_many_other_keys() {
     assert_eq!(Vec::from_iter(stats.tables.keys()), ["a", "user19999x", "users", "z"]);
     assert_eq!(stats.data.keys, 20_004);
 }
+
+#[test]
+fn stats_list_a_limited_number_of_keyspaces_and_all_tables() {
+    let (_dir, store) = new_store(&small().compression(false));
+    let mut batch = Batch::new();
+    (0..17_000).for_each(|number| _ = batch.put(format!("{number:05}/profile"), ""));
+    store.write(&batch).unwrap();
+    store.table(graven::TableDefinition::<u64, u64>::new("users")).unwrap().put(1, 1).unwrap();
+    let stats = store.stats().unwrap();
+    assert_eq!((stats.tables.len(), stats.tables["users"].keys, stats.data.keys), (16_385, 1, 17_001));
+}

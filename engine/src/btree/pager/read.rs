@@ -263,6 +263,25 @@ impl Pager {
         Ok(bytes.get(part))
     }
 
+    /// A value whose bytes the caller verifies by other means. It reads none of them.
+    #[inline]
+    pub(crate) fn unverified_value<'a>(&'a self, value: Value<'a>) -> Result<&'a [u8], Error> {
+        let Value::Span(SpanRef::File(span)) = value else {
+            return self.value(value, Trust::Unexpired, self.context());
+        };
+        Ok(&self.mapped(span.range())?[VALUE_OFFSET..VALUE_OFFSET + value.len()])
+    }
+
+    /// Whether a reader may touch this part of an [unverified value](Pager::unverified_value). Otherwise it must use
+    /// [`Pager::paged_part`], which finds out whether the pages are cached.
+    #[inline]
+    pub(crate) fn may_touch(&self, value: Value<'_>, part: Range<usize>, context: ReadContext<'_>) -> bool {
+        let Value::Span(SpanRef::File(span)) = value else { return true };
+        (context.mode.may_wait() && !self.is_cold())
+            || !self.checks_cache()
+            || pages_with(&part).all(|page| self.verified.accepts(span.first + page as u32, Trust::Unexpired))
+    }
+
     #[inline(never)]
     fn verify_pages(
         &self,

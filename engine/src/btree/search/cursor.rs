@@ -60,6 +60,8 @@ pub(crate) enum Skip {
     Nothing,
     /// Entries of weight [`Weight::Dead`].
     Dead,
+    /// Those, and entries of weight [`Weight::Hiding`].
+    NotLive,
 }
 
 impl<'t> Cursor<'t> {
@@ -181,7 +183,7 @@ impl<'t> Cursor<'t> {
         Ok(true)
     }
 
-    pub(in crate::btree) fn step(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
+    pub(crate) fn step(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
         let address = |leaf: &Frame<'_>| leaf.page.header_and_pointers().as_ptr();
         let leaf_before = self.frames.last().map(address);
         let found = self.try_step(direction, skip);
@@ -278,6 +280,8 @@ fn first_wanted(
         Skip::Nothing => true,
         Skip::Dead if page.is_leaf() => page.weight(*index) != Weight::Dead,
         Skip::Dead => page.child_count(*index) > 0,
+        Skip::NotLive if page.is_leaf() => matches!(page.weight(*index), Weight::Live | Weight::Replacing),
+        Skip::NotLive => Weight::split(page.child_count(*index)).0 > 0,
     };
     match direction {
         Direction::Forward => indexes.find(is_wanted),

@@ -1,30 +1,38 @@
 //! The number of keys in a range of a store with a base.
 //!
 //! The weights of the runs and of the heads add up to it, unless a blind put has replaced a key without knowing that. The
-//! sum is then an upper bound, and the keys of such a partition are counted one by one.
+//! sum is then an upper bound. So a count looks up the key of each *unresolved* put: a blind head, or an entry of a delta
+//! that does not know what lies below it. A fold resolves them all.
 
-use super::partition::{Partition, bounds};
-use crate::btree::{Direction, Weight};
+use std::borrow::Cow;
+
+use base::thresholds::crossed;
+
+use super::cursor::RunCursor;
+use super::entry::Older;
+use super::partition::Partition;
+use super::run::KeyHash;
+use crate::btree::{Direction, Skip, Weight};
 use crate::error::Error;
-use crate::limits::MAX_KEY_BYTES;
-use crate::mvcc::layout::long_keys::is_long;
+use crate::mvcc::inconsistencies::malformed_head;
+use crate::mvcc::layout::head::Newest;
 use crate::mvcc::{Contents, KeyRange};
 use crate::schema;
+use crate::thresholds::KEYS_PER_BLIND_LOOKUP;
 
 /// Counting a key costs about as much as folding this many bytes, after which its count needs no read.
 const COUNTED_KEY_BYTES: u64 = 64;
-const ABOVE_TREE_KEYS: &[u8] = &[u8::MAX; MAX_KEY_BYTES + 1];
 
 /// The keys from `start` to before `end`.
 #[derive(Clone, Copy)]
-struct KeyBounds<'k> {
-    start: &'k [u8],
-    end: Option<&'k [u8]>,
+pub(super) struct KeyBounds<'k> {
+    pub(super) start: &'k [u8],
+    pub(super) end: Option<&'k [u8]>,
 }
 
 impl<'k> KeyBounds<'k> {
-    /// The range is not [`End::Single`].
-    fn of(range: &'k KeyRange) -> KeyBounds<'k> {
+    /// The range is not [`End::Single`](crate::End::Single).
+    pub(super) fn of(range: &'k KeyRange) -> KeyBounds<'k> {
         KeyBounds { start: &range.start, end: range.end_key() }
     }
 
@@ -35,41 +43,45 @@ impl<'k> KeyBounds<'k> {
         }
     }
 
-    /// The keys that a walk in this direction passes before it reaches `bound`, and the others.
-    fn split(self, bound: &'k [u8], direction: Direction) -> (KeyBounds<'k>, KeyBounds<'k>) {
-        let (low, high) = (KeyBounds { end: Some(bound), ..self }, KeyBounds { start: bound, ..self });
-        if direction == Direction::Forward { (low, high) } else { (high, low) }
-    }
-
-    fn to_range(self) -> KeyRange {
+    pub(super) fn to_range(self) -> KeyRange {
         KeyRange::between(self.start, self.end)
     }
 }
 
 /// What the base adds to a count.
-pub(in crate::mvcc) struct BaseCount {
+pub(in crate::mvcc) struct BaseCount<'v> {
     /// The sum of the weights of its entries.
     pub(in crate::mvcc) weight: i64,
-    /// The parts of the range that blind puts may have changed.
-    pub(in crate::mvcc) inexact: Vec<KeyRange>,
+    /// The partitions that may have unresolved puts.
+    inexact: Vec<Partition<'v>>,
 }
 
+impl BaseCount<'_> {
+    pub(in crate::mvcc) fn is_exact(&self) -> bool {
+        self.inexact.is_empty()
+    }
+}
+
+/// The key of an unresolved put, and the number of runs below it.
+type Unresolved<'v> = (Cow<'v, [u8]>, usize);
+
 impl<'v> Contents<'v> {
-    /// The range is not [`End::Single`].
-    pub(in crate::mvcc) fn count_base(&self, range: &KeyRange) -> Result<BaseCount, Error> {
-        let last_blind_put = self.base().last_blind_put;
+    /// The range is not [`End::Single`](crate::End::Single).
+    pub(in crate::mvcc) fn count_base(&self, range: &KeyRange) -> Result<BaseCount<'v>, Error> {
         let within = KeyBounds::of(range);
         let mut count = BaseCount { weight: 0, inexact: Vec::new() };
         self.visit_partitions(within.start, within.end, |partition| {
             count.weight += self.weight_in(&partition, within)?;
-            let may_have_blind_heads =
-                last_blind_put >= partition.swept.main.max(1) && partition.runs().len() > 0;
-            if may_have_blind_heads || partition.runs().any(|run| run.unknown > 0) {
-                count.inexact.push(within.inside(&partition).to_range());
+            if self.may_have_blind_heads(&partition) || partition.runs().any(|run| run.unknown > 0) {
+                count.inexact.push(partition);
             }
             Ok(())
         })?;
         Ok(count)
+    }
+
+    fn may_have_blind_heads(&self, partition: &Partition<'_>) -> bool {
+        self.base().last_blind_put >= partition.swept.main.max(1) && partition.runs().len() > 0
     }
 
     /// The sum of the weights of a partition's entries in `within`.
@@ -97,7 +109,7 @@ impl<'v> Contents<'v> {
         Ok(live.cast_signed() - shadowing.cast_signed())
     }
 
-    /// The count at the current revision if it is cheap, and else an upper bound. It is not [`End::Single`].
+    /// The count at the current revision if it is cheap, and else an upper bound. The range is not of a single key.
     pub(in crate::mvcc) fn max_count(&self, range: &KeyRange) -> Result<i64, Error> {
         Ok(self.count_base(range)?.weight + self.young_weight(&self.tree_range_of(range)?)?)
     }
@@ -112,54 +124,120 @@ impl<'v> Contents<'v> {
         Ok(count)
     }
 
-    /// Narrows a range by keys that are all deleted at the current revision, from the deleted `key` on in this
-    /// direction. It goes at most to the end of the key's partition. `None` if it finds none.
-    ///
-    /// Without this, each read of a queue's first key would visit all that were deleted since the last rotation.
-    pub(in crate::mvcc) fn skip_deleted(
+    /// By how much the sum of the weights in `range` is too high. `count` is of that range.
+    pub(in crate::mvcc) fn counted_twice(
         &self,
         range: &KeyRange,
-        key: &[u8],
-        direction: Direction,
-    ) -> Result<Option<KeyRange>, Error> {
-        if is_long(key) || range.is_long() {
-            return Ok(None);
+        count: &BaseCount<'v>,
+    ) -> Result<i64, Error> {
+        let mut twice = 0;
+        for partition in &count.inexact {
+            let part = KeyBounds::of(range).inside(partition).to_range();
+            let at_most = self.max_count(&part)?;
+            twice += match self.unresolved_puts(
+                partition,
+                &part,
+                at_most as usize / KEYS_PER_BLIND_LOOKUP.get(),
+            )? {
+                Some(puts) => self.count_replacing(partition, puts)?,
+                None => at_most - self.count_one_by_one(&part, 0)?.cast_signed(),
+            };
         }
-        let partition = self.partition_of(key)?;
-        if is_long(partition.start) || partition.end.is_some_and(is_long) {
-            return Ok(None);
-        }
-        let whole = KeyBounds::of(range);
-        let own = whole.inside(&partition);
-        let is_empty = |within: KeyBounds<'_>| {
-            let (from, to) = bounds(within.start, within.end);
-            let (live, shadowing) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
-            Ok::<_, Error>(
-                self.weight_in(&partition, within)? + live.cast_signed() <= shadowing.cast_signed(),
-            )
-        };
-        let (_, ahead) = own.split(key, direction);
-        let edge = if direction == Direction::Forward { own.end } else { Some(own.start) };
-        if is_empty(ahead)? {
-            let nothing = KeyBounds { start: key, end: Some(key) };
-            return Ok(Some(edge.map_or(nothing, |edge| whole.split(edge, direction).1).to_range()));
-        }
+        Ok(twice)
+    }
 
-        // Each deleted key has a head, so the heads are the candidates for the new bound.
-        let mut bound = key.to_vec();
-        let mut probe = Vec::new();
-        self.bucket(schema::KEYS).bisect(ahead.start, ahead.end.unwrap_or(ABOVE_TREE_KEYS), |head| {
-            head.key(&mut probe);
-            let is_before = probe[..] < *ahead.start;
-            if is_before || ahead.end.is_some_and(|end| probe[..] >= *end) {
-                return Ok(is_before);
+    /// Whether a range has no key at the current revision. It looks up unresolved puts, but never reads all keys.
+    pub(super) fn is_empty_now(&self, range: &KeyRange) -> Result<bool, Error> {
+        let count = self.count_base(range)?;
+        let tree_range = self.tree_range_of(range)?;
+        let (from, to) = tree_range.bounds();
+        let (live_heads, shadowing) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
+        let mut left = count.weight - shadowing.cast_signed();
+        let unknown = count.inexact.iter().flat_map(Partition::runs).map(|run| i64::from(run.unknown));
+        if live_heads > 0 || left > unknown.sum() {
+            return Ok(false);
+        }
+        for partition in &count.inexact {
+            if left > 0 {
+                let part = KeyBounds::of(range).inside(partition).to_range();
+                let puts = self.unresolved_entries(partition, &part, Vec::new(), usize::MAX)?;
+                left -= self.count_replacing(partition, puts.unwrap_or_default())?;
             }
-            let is_skipped = !is_long(&probe) && is_empty(ahead.split(&probe, direction).0)?;
-            if is_skipped && direction.order(&bound, &probe).is_lt() {
-                bound.clone_from(&probe);
+        }
+        Ok(left <= 0)
+    }
+
+    /// The unresolved puts in a part of a partition. `None` if there are more than `max_puts`.
+    fn unresolved_puts(
+        &self,
+        partition: &Partition<'v>,
+        part: &KeyRange,
+        max_puts: usize,
+    ) -> Result<Option<Vec<Unresolved<'v>>>, Error> {
+        let mut puts = Vec::new();
+        let tree_range = self.tree_range_of(part)?;
+        let mut heads = self.cursor(schema::KEYS);
+        let mut found = self.may_have_blind_heads(partition) && heads.seek(&tree_range.start)?;
+        while found && tree_range.ends_after(heads.key()) {
+            // Any other head knows that the base has its key, or adds nothing to the count.
+            if heads.weight() == Weight::Live {
+                let head = heads.value()?;
+                if Newest::decode(head).ok_or_else(|| malformed_head(heads.key()))?.0.link.is_blind {
+                    if puts.len() == max_puts {
+                        return Ok(None);
+                    }
+                    puts.push((self.full_key(heads.key(), head)?.to_vec().into(), partition.runs().len()));
+                }
             }
-            Ok(is_skipped == (direction == Direction::Forward))
-        })?;
-        Ok((bound != key).then(|| whole.split(&bound, direction).1.to_range()))
+            found = heads.step(Direction::Forward, Skip::NotLive)?;
+        }
+        self.unresolved_entries(partition, part, puts, max_puts)
+    }
+
+    /// Adds those of the deltas to `puts`.
+    fn unresolved_entries(
+        &self,
+        partition: &Partition<'v>,
+        part: &KeyRange,
+        mut puts: Vec<Unresolved<'v>>,
+        max_puts: usize,
+    ) -> Result<Option<Vec<Unresolved<'v>>>, Error> {
+        let mut cost = 0;
+        for (below, info) in partition.runs().enumerate().filter(|(_, info)| info.unknown > 0) {
+            let mut cursor = RunCursor::at(self, info, info.entries, Some(&part.start), Direction::Forward)?;
+            while let Some(entry) = cursor.next(self)?.filter(|entry| part.ends_after(entry.key)) {
+                cost += 1;
+                if entry.older() == Older::Unknown {
+                    if puts.len() == max_puts {
+                        return Ok(None);
+                    }
+                    cost += KEYS_PER_BLIND_LOOKUP.real() as u64;
+                    puts.push((entry.key.into(), below));
+                }
+            }
+        }
+        self.note_scattered_read(cost * COUNTED_KEY_BYTES);
+        Ok(Some(puts))
+    }
+
+    /// How many of these puts have replaced a key.
+    fn count_replacing(&self, partition: &Partition<'v>, puts: Vec<Unresolved<'v>>) -> Result<i64, Error> {
+        let has_replaced = |contents: Contents<'v>, (key, below): &Unresolved<'v>| {
+            for info in partition.runs().take(*below).rev() {
+                if let Some(entry) = contents.entry_in_run(info.id, key, KeyHash::of(key))? {
+                    return Ok(!entry.is_tombstone());
+                }
+            }
+            Ok(false)
+        };
+        if self.is_cold() {
+            self.fetch_each(puts.iter().collect(), |contents, put| has_replaced(contents, put).map(drop));
+        }
+        let mut count = 0;
+        for put in &puts {
+            crossed!(KEYS_PER_BLIND_LOOKUP, continue);
+            count += i64::from(has_replaced(*self, put)?);
+        }
+        Ok(count)
     }
 }

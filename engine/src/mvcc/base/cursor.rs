@@ -40,11 +40,6 @@ impl<'v> BaseCursor<'v> {
         BaseCursor { range, direction, partition: None, runs: Vec::new(), next: None, is_finished }
     }
 
-    /// The range, whose keys are not those of the tree.
-    pub(in crate::mvcc) fn range(&self) -> &KeyRange {
-        &self.range
-    }
-
     /// Whether [`BaseCursor::peek`] would go on to another page.
     #[inline]
     pub(in crate::mvcc) fn needs_page(&self) -> bool {
@@ -140,7 +135,8 @@ impl<'v> BaseCursor<'v> {
     }
 }
 
-struct RunCursor<'v> {
+/// The entries of one run.
+pub(super) struct RunCursor<'v> {
     run: Run<'v>,
     /// Forward: the next entry. Back: the start of the row.
     place: Place,
@@ -157,7 +153,7 @@ struct RunCursor<'v> {
 
 impl<'v> RunCursor<'v> {
     /// Forward at the first entry from `bound` on, or back at the last one below it. The partition has about `keys` keys.
-    fn at(
+    pub(super) fn at(
         contents: &Contents<'v>,
         info: RunInfo,
         keys: u32,
@@ -190,6 +186,12 @@ impl<'v> RunCursor<'v> {
                 Direction::Forward => Entry::stored_len(self.rest).is_none_or(|len| len > self.rest.len()),
                 Direction::Back => self.offsets.is_empty(),
             }
+    }
+
+    /// The next entry of a cursor that goes forward.
+    pub(super) fn next(&mut self, contents: &Contents<'v>) -> Result<Option<Entry<'v>>, Error> {
+        self.load(contents, Direction::Forward)?;
+        Ok(self.entry.take())
     }
 
     /// Sets `entry`, unless the run has ended.

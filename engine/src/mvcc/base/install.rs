@@ -8,6 +8,7 @@ use super::partition::RunInfo;
 use super::room::copied_key_bytes;
 use super::run::{index_key, part_key};
 use super::step::{ChangedKeys, Output, Plan, Swept};
+use super::tables::TableOfRun;
 use super::{Sweep, SweepPurpose};
 use crate::btree::{Cursor, Weight};
 use crate::error::Error;
@@ -112,6 +113,8 @@ impl Sweep {
         mut output: Output,
     ) -> Result<(), Error> {
         let (start, end) = plan.bounds();
+        // They do not fit the layers in between.
+        let tables = working.tables.current.take();
         if plan.partitions.iter().any(|bytes| Plan::decode(bytes).swept < plan.swept) {
             working.remove_swept_heads(
                 start,
@@ -133,6 +136,7 @@ impl Sweep {
             }
         }
 
+        let mut new_runs = Vec::new();
         for (mut partition, run) in output.partitions {
             if let Some(run) = run {
                 let base = &mut working.state.base;
@@ -144,10 +148,13 @@ impl Sweep {
                 for (page, part) in run.parts {
                     working.tree.put_new(schema::RUNS, &part_key(id, page).to_be_bytes(), part)?;
                 }
-                partition.runs.push(RunInfo { id, ..run.info });
+                let info = RunInfo { id, ..run.info };
+                partition.runs.push(info);
+                new_runs.push(TableOfRun::new(&info, run.table));
             }
             self.put_partition(working, &partition)?;
         }
+        working.replace_tables(tables, (start, end), plan.partitions.len(), new_runs)?;
 
         compressor.update_references(working, &output.dictionaries)?;
         working.update_kept_records(compressor, &mut output.kept_before, &mut output.kept_after)?;

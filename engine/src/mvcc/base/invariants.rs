@@ -92,7 +92,7 @@ mod tests {
         let mut entries = entries_of(&part);
         change(&mut entries);
         let mut writer = store.working.tree.value_writer(false);
-        write_run(&entries, bounds, false, &mut writer, &mut RunBuffers::default()).unwrap();
+        write_run(&entries, bounds, false, None, &mut writer, &mut RunBuffers::default()).unwrap();
     }
 
     #[test]

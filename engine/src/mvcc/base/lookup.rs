@@ -1,30 +1,27 @@
 //! Looking up one key in the base.
 //!
-//! # Prepared lookups
-//!
-//! Another thread can make the writer's lookups ([`BaseHeads`]). They are a third of the work of a random put.
-//!
-//! If a key has no head in a view, the base has its state. Every later change gives it a head, and that stays until the
-//! sweep may pass the view's revision. Until then the state is still the newest if the writer finds no head either.
+//! With tables (`tables.rs`) that takes a slot of each run, and one entry. Otherwise it takes the filter and the index of each
+//! run, and a page.
 
-use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
-use base::thresholds::crossed;
-use bytes::Bytes;
-
-use super::BaseState;
 use super::entry::Entry;
-use super::run::KeyHash;
+use super::run::{KeyHash, Part};
+use super::run_table::Slot;
+use super::tables::{Probe, TableOfRun};
+use crate::btree::BucketView;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
+use crate::mmap::prefetch;
 use crate::mvcc::inconsistencies::malformed_record;
 use crate::mvcc::layout::record::{self, KeyValue};
 use crate::mvcc::read::key_state::{KeyState, Stored};
-use crate::mvcc::{Contents, Head, Revision, StoredRecord, View, Working};
+use crate::mvcc::{Contents, Head, Revision, StoredRecord, Working};
 use crate::schema;
-use crate::thresholds::MAX_PREPARED_HEADS;
+use crate::short_bytes::is_equal;
 
+/// The hardware's prefetcher loads the rest of a longer entry.
+const MAX_PREFETCHED_BYTES: usize = 1024;
 /// One in this many reads reports its cost, so that the readers seldom write to the same counter.
 const SAMPLED_READS: u64 = 32;
 /// Asking a filter, or reading a cached page, costs about as much as folding this many bytes.
@@ -38,13 +35,130 @@ pub(crate) enum Numbers {
     Unused,
 }
 
+/// Why a table has not led to an entry.
+enum Unusable {
+    /// Its page may be missing, and the reader must find that out.
+    MayBeUncached,
+    /// Its bytes, or the page that leads to them, are corrupt.
+    Changed,
+}
+
+/// Lookups with tables.
+impl<'v> Contents<'v> {
+    #[inline]
+    fn entry_by_tables(
+        &self,
+        probe: Probe<'v>,
+        key: &[u8],
+        numbers: Numbers,
+    ) -> Result<Option<Entry<'v>>, Error> {
+        if probe.runs().len() > 1 && probe.hash.0.is_multiple_of(SAMPLED_READS) {
+            self.note_deltas(probe.runs().len() - 1);
+        }
+        // A slot's checksum also proves that the way to its entry was right.
+        let bucket = self.trusting().bucket(schema::RUNS);
+        let mut found: Option<Entry<'v>> = None;
+        for (run, table) in probe.runs() {
+            for slot in table.candidates(probe.hash) {
+                let entry = match entry_of_slot(&bucket, run, slot)? {
+                    Ok(entry) if is_equal(entry.key, key) => entry,
+                    Ok(_) => continue,
+                    Err(Unusable::MayBeUncached) => return self.entry_by_indexes(key, numbers),
+                    // This names the corrupt page.
+                    Err(Unusable::Changed) => return self.verifying().entry_by_indexes(key, numbers),
+                };
+                let entry = found.map_or(Ok(entry), |newer| newer.over(&entry))?;
+                if !entry.is_blind() || numbers == Numbers::Unused {
+                    return Ok(Some(entry));
+                }
+                found = Some(entry);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Loads the slots and the entries of these keys into the CPU's cache, with their misses overlapping.
+    pub(in crate::mvcc) fn prefetch_entries(&self, keys: &[&[u8]]) {
+        let probes = keys.iter().filter_map(|key| Some((*key, self.probe_if_ready(key)?)));
+        let probes = Vec::from_iter(probes.inspect(|(_, probe)| probe.prefetch()));
+        let bucket = self.trusting().bucket(schema::RUNS);
+        let bytes_of = |(key, probe): (&[u8], Probe<'v>)| {
+            let mut runs = probe.runs().filter(|_| !probe.may_have_head(key));
+            let (run, slot) =
+                runs.find_map(|(run, table)| Some((run, table.candidates(probe.hash).next()?)))?;
+            let (_, _, rest) = find_slot(&bucket, run, slot).ok()?;
+            Some(likely_entry(run, rest))
+        };
+        // The misses of the TLB overlap only in a short loop.
+        Vec::from_iter(probes.into_iter().filter_map(bytes_of)).into_iter().for_each(prefetch);
+    }
+}
+
+/// The part that has the entry of a slot, the entry's offset in it, and the unverified bytes from there on.
+#[inline]
+fn find_slot<'v>(
+    bucket: &BucketView<'v>,
+    run: &TableOfRun,
+    slot: Slot,
+) -> Result<(Part<'v>, usize, &'v [u8]), Error> {
+    let part = Part::find(bucket, run.id, slot.position())?;
+    let offset = slot.position() - part.positions().start;
+    Ok((part, offset, &bucket.pager.unverified_value(part.value)?[offset..]))
+}
+
+#[inline]
+fn likely_entry<'v>(run: &TableOfRun, rest: &'v [u8]) -> &'v [u8] {
+    &rest[..rest.len().min(run.entry_bytes).min(MAX_PREFETCHED_BYTES)]
+}
+
+/// The entry of a slot, verified by the slot's checksum.
+#[inline]
+fn entry_of_slot<'v>(
+    bucket: &BucketView<'v>,
+    run: &TableOfRun,
+    slot: Slot,
+) -> Result<Result<Entry<'v>, Unusable>, Error> {
+    let (part, offset, rest) = find_slot(bucket, run, slot)?;
+    let may_touch = |len| bucket.pager.may_touch(part.value, offset..offset + len, bucket.context);
+    prefetch(likely_entry(run, rest));
+    // The length of an entry is in its first page.
+    if !may_touch(1) {
+        return Ok(Err(Unusable::MayBeUncached));
+    }
+    Ok(match Entry::stored_len(rest).and_then(|len| rest.get(..len)) {
+        Some(bytes) if !may_touch(bytes.len()) => Err(Unusable::MayBeUncached),
+        Some(bytes) if slot.is_of(bytes) => Entry::decode(bytes).ok_or(Unusable::Changed),
+        _ => Err(Unusable::Changed),
+    })
+}
+
 impl<'v> Contents<'v> {
     /// The newest entry of a key, which may be a tombstone.
+    #[inline]
     pub(in crate::mvcc) fn base_entry(
         &self,
         key: &[u8],
         numbers: Numbers,
     ) -> Result<Option<Entry<'v>>, Error> {
+        self.probed_entry(self.probe(key).inspect(|probe| probe.prefetch()), key, numbers)
+    }
+
+    /// The same, with the result of [`Contents::probe`].
+    #[inline]
+    pub(in crate::mvcc) fn probed_entry(
+        &self,
+        probe: Option<Probe<'v>>,
+        key: &[u8],
+        numbers: Numbers,
+    ) -> Result<Option<Entry<'v>>, Error> {
+        match probe {
+            Some(probe) => self.entry_by_tables(probe, key, numbers),
+            None => self.entry_by_indexes(key, numbers),
+        }
+    }
+
+    #[inline(never)]
+    fn entry_by_indexes(&self, key: &[u8], numbers: Numbers) -> Result<Option<Entry<'v>>, Error> {
         if self.base().data_bytes == 0 {
             return Ok(None);
         }
@@ -59,13 +173,20 @@ impl<'v> Contents<'v> {
                 break;
             }
         }
-        if partition.has_deltas() && self.is_trusting() && hash.0.is_multiple_of(SAMPLED_READS) {
+        if partition.has_deltas() && hash.0.is_multiple_of(SAMPLED_READS) {
+            self.note_deltas(partition.runs().len() - 1);
+        }
+        Ok(found)
+    }
+
+    /// Notes that a get in the sample has asked this many deltas.
+    fn note_deltas(&self, deltas: usize) {
+        if self.is_trusting() {
             // Beyond the memory, a fold would take the device from the gets and save them no read. They only say that
             // the store is not idle.
             let filter_bytes = if self.exceeds_memory() { 1 } else { CACHED_READ_BYTES };
-            self.note_scattered_read((partition.runs().len() as u64 - 1) * filter_bytes * SAMPLED_READS);
+            self.note_scattered_read(deltas as u64 * filter_bytes * SAMPLED_READS);
         }
-        Ok(found)
     }
 
     /// What the base counts in [`Store::data_bytes`](crate::Store::data_bytes) for the live entry of a record's key,
@@ -177,56 +298,4 @@ impl Working {
 fn has_numbers_of(record: StoredRecord<'_>, head: &Head) -> bool {
     KeyValue::parse(record.event)
         .is_some_and(|event| event.create == head.create && event.version == head.version)
-}
-
-/// The result of [`View::find_base_heads`]. It never changes the result of a write, and pins no view.
-#[derive(Default)]
-pub struct BaseHeads {
-    revision: i64,
-    /// `None` for a key that does not exist.
-    heads: HashMap<Bytes, Option<Head>>,
-}
-
-impl BaseHeads {
-    /// The state of a key that has no head, if it is known.
-    #[inline]
-    pub(in crate::mvcc) fn get(&self, key: &[u8], base: &BaseState) -> Option<Option<Head>> {
-        if self.heads.is_empty() || base.history_from > self.revision {
-            return None;
-        }
-        let head = *self.heads.get(key)?;
-        crossed!(MAX_PREPARED_HEADS, return Some(None));
-        Some(head)
-    }
-}
-
-impl View {
-    /// Looks up keys that will be changed, unless the puts are blind or may wait for the device. The writer repeats a
-    /// lookup that fails.
-    pub fn find_base_heads(&self, keys: impl Iterator<Item = Bytes>) -> BaseHeads {
-        let contents = self.contents().verifying();
-        let base = contents.base();
-        let puts_read = base.data_bytes > 0 && base.last_blind_put < base.floor.main;
-        if !puts_read || contents.is_cold() {
-            return BaseHeads::default();
-        }
-        let heads = contents.base_heads(keys.take(MAX_PREPARED_HEADS.get())).unwrap_or_default();
-        BaseHeads { revision: contents.revision(), heads }
-    }
-}
-
-impl Contents<'_> {
-    fn base_heads(&self, keys: impl Iterator<Item = Bytes>) -> Result<HashMap<Bytes, Option<Head>>, Error> {
-        // Neighbors share their pages, which are then in the CPU's cache.
-        let mut keys = Vec::from_iter(keys);
-        keys.sort_unstable();
-        let mut heads = HashMap::with_capacity(keys.len());
-        for key in keys {
-            if self.head(&key)?.is_none() {
-                let head = self.base_state(&key, Numbers::Exact)?.map(|found| found.head);
-                heads.insert(key, head);
-            }
-        }
-        Ok(heads)
-    }
 }

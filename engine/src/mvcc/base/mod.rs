@@ -29,7 +29,7 @@
 //!
 //! A put needs the key's create revision and version, which may cost a read of the device. A *blind* put omits that
 //! lookup, and numbers the key as if it were new. Whatever meets the key's older entry corrects the numbers
-//! ([`entry::Entry::over`]), so every reader gets the exact ones. A count must then read the partition.
+//! ([`entry::Entry::over`]), so every reader gets the exact ones. A count must look up each such key.
 //!
 //! # Crash safety
 //!
@@ -40,7 +40,9 @@
 //! | file | job |
 //! |---|---|
 //! | `entry`, `run`, `partition` | the formats, and reading them |
-//! | `lookup`, `cursor`, `count` | gets, ranges and counts; the lookups of a write, on another thread |
+//! | `lookup`, `cursor`, `count` | gets, ranges and counts |
+//! | `tables`, `run_table` | the hash tables in memory, which serve most gets |
+//! | `deleted` | passing many deleted keys at once |
 //! | `young`, `step` | a step, on any thread |
 //! | `sweep`, `install`, `extents` | the writer's part: choosing a step, storing its result, deleting extents |
 //! | `store_calls` | the methods of `Store` that call the writer's part |
@@ -55,6 +57,7 @@
 mod audit;
 mod count;
 pub(super) mod cursor;
+mod deleted;
 pub(super) mod entry;
 mod extents;
 mod install;
@@ -67,23 +70,24 @@ mod range_sizes;
 mod rewrite;
 mod room;
 mod run;
+mod run_table;
 mod step;
 mod store_calls;
 mod sweep;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 mod young;
 
-pub(super) use count::BaseCount;
 pub(super) use install::Recoded;
 pub(super) use load::DirectLoad;
-pub use lookup::BaseHeads;
 pub(crate) use lookup::Numbers;
 pub(super) use room::copied_key_bytes;
 pub use step::{SweepStep, Swept};
 pub use sweep::BaseShape;
 pub(crate) use sweep::{Sweep, SweepPace, SweepPurpose};
+pub(crate) use tables::{Tables, WorkingTables};
 
 use crate::mvcc::Revision;
 use crate::mvcc::reserve::LongestKeys;

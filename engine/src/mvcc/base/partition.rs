@@ -15,7 +15,6 @@
 //! stands for one such partition.
 
 use std::borrow::Cow;
-use std::ops::Bound;
 
 use super::Sweep;
 use crate::btree::Weight;
@@ -148,11 +147,6 @@ fn label_of(tree_key: &[u8], key: &[u8]) -> Option<u64> {
     tree_key.strip_prefix(&key[..MAX_SHORT_KEY_BYTES]).and_then(labels::decode)
 }
 
-/// The bounds of the keys from `start` to before `end`.
-pub(super) fn bounds<'k>(start: &'k [u8], end: Option<&'k [u8]>) -> (Bound<&'k [u8]>, Bound<&'k [u8]>) {
-    (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded))
-}
-
 /// A partition that the tree does not have yet.
 #[derive(Default)]
 pub(super) struct NewPartition {
@@ -188,12 +182,14 @@ pub(super) fn malformed_partition(key: &[u8]) -> Error {
 }
 
 impl Sweep {
-    /// Adds a partition, or replaces the one with the same start.
+    /// Adds a partition, or replaces the one with the same start. The caller has taken the tables, for
+    /// [`Working::replace_tables`].
     pub(super) fn put_partition(
         &mut self,
         working: &mut Working,
         partition: &NewPartition,
     ) -> Result<(), Error> {
+        assert!(working.tables.current.is_none(), "the tables would have the old partition");
         let encoded = partition.encode();
         let key = if is_long(&partition.start) {
             working.label_partition(&partition.start)?

@@ -177,13 +177,15 @@ impl Sweep {
         let longer = NewPartition { end, ..NewPartition::of(&before) };
         let renamed = new_start.map(|start| NewPartition { start, ..NewPartition::of(&partition) });
 
-        for old in [before.bytes.to_vec(), partition.bytes.to_vec()] {
-            self.forget_partition(&Plan::decode(&old));
-        }
+        let old = [before.bytes.to_vec(), partition.bytes.to_vec()];
+        let old = old.each_ref().map(|bytes| Plan::decode(bytes));
+        old.iter().for_each(|partition| self.forget_partition(partition));
+        let tables = working.tables.current.take();
         working.delete_partition(start)?;
-        std::iter::once(longer)
-            .chain(renamed)
-            .try_for_each(|partition| self.put_partition(working, &partition))
+        for partition in std::iter::once(longer).chain(renamed) {
+            self.put_partition(working, &partition)?;
+        }
+        working.replace_tables(tables, (old[0].start, old[1].end), old.len(), Vec::new())
     }
 }
 

@@ -212,7 +212,17 @@ pub(super) struct Part<'v> {
     pub(super) value: Value<'v>,
 }
 
-impl Part<'_> {
+impl<'v> Part<'v> {
+    /// The part of the run `id` that has this position.
+    #[inline]
+    pub(super) fn find(bucket: &BucketView<'v>, id: u64, position: usize) -> Result<Part<'v>, Error> {
+        let part = bucket.floor(part_key(id, position / PAGE_BYTES))?.and_then(|found| {
+            let first_page = found.number()?.checked_sub(part_key(id, 0))?;
+            Some(Part { first_page: u32::try_from(first_page).ok()? as usize, value: found.value() })
+        });
+        part.filter(|part| part.positions().contains(&position)).ok_or_else(|| malformed_run(id))
+    }
+
     /// The positions of its bytes.
     #[inline]
     pub(super) fn positions(&self) -> Range<usize> {
@@ -438,13 +448,11 @@ impl<'v> Run<'v> {
         if let Some(part) = self.part.filter(|part| part.positions().contains(&position)) {
             return Ok(part);
         }
-        let found = bucket.floor(part_key(self.id, position / PAGE_BYTES))?;
-        let part = found.and_then(|found| {
-            let first_page = found.number()?.checked_sub(part_key(self.id, 0))?;
-            Some(Part { first_page: first_page as usize, value: found.value() })
-        });
-        self.part = part.filter(|part| part.positions().contains(&position));
-        self.part.ok_or_else(|| malformed_run(self.id))
+        Ok(*self.part.insert(Part::find(bucket, self.id, position)?))
+    }
+
+    pub(super) fn whole_part(&mut self, bucket: &BucketView<'v>, part: Part<'v>) -> Result<&'v [u8], Error> {
+        self.bytes(bucket, part.positions().start, Some(part.value.len()))
     }
 
     /// The bytes from `position` on: `len` of them, or else the rest of the page.
@@ -567,19 +575,25 @@ pub(super) struct Found<'v> {
     is_equal: bool,
 }
 
+/// Where the entries of a whole part are. It ends after an error.
+pub(super) fn entry_ranges(id: u64, part: &[u8]) -> impl Iterator<Item = Result<Range<usize>, Error>> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        while *part.get(at)? == 0 {
+            at = (at + VALUE_OFFSET + 1).next_multiple_of(PAGE_BYTES) - VALUE_OFFSET;
+        }
+        let range = Entry::stored_len(&part[at..]).map(|len| at..at + len).filter(|it| it.end <= part.len());
+        at = range.as_ref().map_or(part.len(), |range| range.end);
+        Some(range.ok_or_else(|| malformed_run(id)))
+    })
+}
+
 /// Appends the entries of a whole part.
 pub(super) fn decode_part<'a>(id: u64, part: &'a [u8], entries: &mut Vec<Entry<'a>>) -> Result<(), Error> {
-    let mut at = 0;
-    while let Some(rest) = part.get(at..).filter(|rest| !rest.is_empty()) {
-        if rest[0] == 0 {
-            at = (at + VALUE_OFFSET + 1).next_multiple_of(PAGE_BYTES) - VALUE_OFFSET;
-            continue;
-        }
-        let bytes =
-            Entry::stored_len(rest).and_then(|len| rest.get(..len)).ok_or_else(|| malformed_run(id))?;
+    for range in entry_ranges(id, part) {
+        let bytes = &part[range?];
         entries.push(Entry::decode(bytes).ok_or_else(|| malformed_run(id))?);
         base::threads::pace(bytes.len());
-        at += bytes.len();
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use super::entry::{Entry, Older};
 use super::invariants::is_sorted_within;
 use super::partition::{NewPartition, Partition, RunInfo};
 use super::run::{KeyHash, NewIndex, decode_part, malformed_run};
+use super::run_table::{RunTable, TableMemory};
 use super::sweep::{BaseShape, SweepPurpose};
 use super::young::Young;
 use crate::btree::{IoBuffer, NewValue, VALUE_OFFSET, ValueWriter, page_checksums, pages_of};
@@ -64,6 +65,8 @@ pub(super) struct Plan {
     pub(super) is_fitted: bool,
     pub(super) shape: BaseShape,
     pub(super) writer: ValueWriter,
+    /// Set if the new runs get hash tables.
+    pub(super) table_memory: Option<Arc<TableMemory>>,
 }
 
 /// A step for a background thread.
@@ -198,7 +201,8 @@ impl Plan {
         let (start, end) = self.bounds();
         let (start, end) = (start.to_vec(), end.map(<[u8]>::to_vec));
         let unswept = self.swept_before();
-        let Plan { partitions, swept, purpose, must_fold, defers_fold, shape, writer, .. } = self;
+        let Plan { partitions, swept, purpose, must_fold, defers_fold, shape, writer, table_memory, .. } =
+            self;
         let has_dictionaries = contents.has_compressed_values() || *purpose == SweepPurpose::Recode;
         let partitions: Vec<_> = partitions.iter().map(|bytes| Plan::decode(bytes)).collect();
         let mut whole = NewPartition { swept: *swept, start, end, ..NewPartition::default() };
@@ -206,6 +210,7 @@ impl Plan {
             contents,
             shape,
             writer,
+            table_memory: table_memory.as_ref(),
             has_dictionaries,
             is_forced: *must_fold,
             buffers: &mut buffers.new_run,
@@ -287,6 +292,7 @@ struct Step<'s, 'v> {
     contents: &'s Contents<'v>,
     shape: &'s BaseShape,
     writer: &'s mut ValueWriter,
+    table_memory: Option<&'s Arc<TableMemory>>,
     has_dictionaries: bool,
     /// A fold need not be due.
     is_forced: bool,
@@ -433,7 +439,8 @@ impl Step<'_, '_> {
             return Ok(None);
         }
         self.count_references(entries, 1)?;
-        write_run(entries, bounds, has_filter, self.writer, self.buffers).map(Some)
+        let table = self.table_memory.and_then(|memory| RunTable::new(entries.len(), memory));
+        write_run(entries, bounds, has_filter, table, self.writer, self.buffers).map(Some)
     }
 
     /// Notes the records and dictionaries that the entries of a replaced (-1) or a new run (1) refer to.
@@ -487,6 +494,7 @@ pub(super) struct NewRun {
     pub(super) index: Vec<u8>,
     /// Each with its first page in the run.
     pub(super) parts: Vec<(usize, NewValue)>,
+    pub(super) table: Option<RunTable>,
 }
 
 /// Memory that serves one run after another.
@@ -501,11 +509,12 @@ pub(super) fn separator<'k>(before: &[u8], key: &'k [u8]) -> &'k [u8] {
     &key[..key.len().min(common_bytes(before, key) + 1)]
 }
 
-/// Writes at least one entry, for the partition of `bounds`. Only a delta gets a filter.
+/// Writes at least one entry, for the partition of `bounds`. Only a delta gets a filter. It fills the empty `table`.
 pub(super) fn write_run(
     entries: &[Entry<'_>],
     bounds: (&[u8], Option<&[u8]>),
     has_filter: bool,
+    mut table: Option<RunTable>,
     writer: &mut ValueWriter,
     buffers: &mut RunBuffers,
 ) -> Result<NewRun, Error> {
@@ -558,12 +567,13 @@ pub(super) fn write_run(
         }
         base::threads::pace_item(encoded.len());
         encoded.append_to(part);
+        table.take_if(|table| !table.add(entry.key, &part[part.len() - encoded.len()..], position));
         index.add_entry(entry);
         info.add(entry, encoded.len())?;
         previous_key = entry.key;
     }
     end_part(part, &mut index, writer)?;
-    Ok(NewRun { info, index: index.encode(), parts })
+    Ok(NewRun { info, index: index.encode(), parts, table })
 }
 
 impl RunInfo {

@@ -2,7 +2,7 @@
 //!
 //! The sweep has no access to the readers. So these methods give its steps their views, and publish its changes.
 
-use super::{BaseHeads, BaseShape, SweepPurpose, SweepStep, Swept};
+use super::{BaseShape, SweepPurpose, SweepStep, Swept};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::{KeyRange, Slice, Store};
@@ -173,8 +173,13 @@ impl Store {
         self.sweep.remove_swept_extents(&mut self.working, &mut self.compressor, max_extents)
     }
 
-    /// Replaces the lookups that the writer uses until the next [`Store::publish`]. They must be of this store.
-    pub fn offer_base_heads(&mut self, heads: BaseHeads) {
-        self.sweep.base_heads = heads;
+    /// The memory of the hash tables over the base, which make lookups faster. They take 12 bytes for each entry.
+    pub fn table_bytes(&self) -> usize {
+        self.working.tables.used_bytes()
+    }
+
+    /// Limits [`Store::table_bytes`]. The default is a 32nd of the memory. Keys beyond it are looked up without tables.
+    pub fn set_max_table_bytes(&mut self, bytes: usize) {
+        self.working.tables.set_max_bytes(bytes);
     }
 }

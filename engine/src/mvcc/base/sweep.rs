@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering;
 use base::thresholds::crossed;
 use rustix::io::Errno;
 
-use super::BaseHeads;
 use super::partition::Partition;
 use super::room::Shortage;
 use super::step::{Plan, SpareBuffers, SweepStep};
@@ -127,7 +126,6 @@ pub(crate) struct Sweep {
     /// From the oldest partition on, up to the limit of the sweep.
     marks: VecDeque<Mark>,
     pub(super) spare_buffers: SpareBuffers,
-    pub(in crate::mvcc) base_heads: BaseHeads,
 }
 
 /// How far a step goes beside writes.
@@ -402,6 +400,7 @@ impl Sweep {
         let writer = working.tree.value_writer(working.base_exceeds_memory());
         let (round, shape, must_fold) =
             (self.round, self.fitted_shape(working), purpose != SweepPurpose::Rotation);
+        let table_memory = working.tables.memory_for_step(Plan::decode(&partitions[0]).start);
         let mut plan = Plan {
             partitions,
             swept,
@@ -412,6 +411,7 @@ impl Sweep {
             is_fitted: false,
             shape,
             writer,
+            table_memory,
         };
         self.fit_to_disk(working, &mut plan);
         plan

@@ -1,5 +1,7 @@
 //! The sizes and the partitions of the base. `tests/store` compares its reads with a model.
 
+mod read_costs;
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
@@ -155,33 +157,6 @@ fn the_put_of_a_new_key_and_a_short_range_verify_no_whole_index() {
     let keys = view.contents().verifying_again().range(&range, 0).key_values();
     let pages = crate::count_pages(|| assert_eq!(keys.take(5).flatten().count(), 5));
     assert!((1..=2).contains(&pages.base), "{pages:?}");
-}
-
-#[test]
-fn a_put_uses_the_lookup_of_another_thread_only_while_it_is_current() {
-    let mut store = open(BaseShape::default());
-    change(&mut store, (0..1000).map(|number| (key(number), Some(300))));
-    sweep_all(&mut store);
-    store.checkpoint_now().unwrap();
-    let reader = store.reader();
-    let find = |number| reader.view().find_base_heads([key(number).into()].into_iter());
-    let put = |store: &mut Store, heads, number| {
-        store.offer_base_heads(heads);
-        let mut write = store.begin();
-        let version = write.put(&key(number), b"", 0).unwrap().version;
-        write.finish().unwrap();
-        store.publish();
-        version
-    };
-    for (number, version) in [(500, 2), (5000, 1)] {
-        let [current, behind_head, behind_sweep] = [number; 3].map(find);
-        let pages = crate::count_pages(|| assert_eq!(put(&mut store, current, number), version));
-        assert_eq!(pages.base, 0);
-        assert_eq!(put(&mut store, behind_head, number), version + 1);
-        sweep_all(&mut store);
-        assert_eq!(put(&mut store, behind_sweep, number), version + 2);
-    }
-    assert_eq!(store.contents().audit().unwrap(), [""; 0]);
 }
 
 #[test]

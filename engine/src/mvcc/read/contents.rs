@@ -9,19 +9,19 @@ use super::item::Item;
 use super::prefetch::prefetch_record;
 use super::records::{Located, RecordFinder, encoded_record_in, missing, parse_extent, record_in};
 use crate::btree::{
-    BucketView, CopyingCursor, Cursor, OpenBytes, ReadContext, ReadMode, ReadTxn, Tree, Trust, Value,
+    BucketView, CopyingCursor, Cursor, OpenBytes, ReadContext, ReadMode, ReadTxn, Trust, Value,
 };
 use crate::error::Error;
 use crate::limits::MAX_KEY_BYTES;
 use crate::mmap::prefetch;
-use crate::mvcc::base::{BaseState, Numbers};
+use crate::mvcc::base::{BaseState, Numbers, Tables};
 use crate::mvcc::compression::Retained;
 use crate::mvcc::inconsistencies::{malformed_head, malformed_record, misplaced_record};
 use crate::mvcc::layout::extent::{Extent, Location};
 use crate::mvcc::layout::head::StoredHead;
 use crate::mvcc::layout::record::{Event, Record};
 use crate::mvcc::layout::state::State;
-use crate::mvcc::{Head, KeyValueRef, Revision, StoredRecord, SystemBucket, View};
+use crate::mvcc::{Head, KeyValueRef, Revision, StoredRecord, SystemBucket, View, Working};
 use crate::schema::{self, Bucket};
 use crate::short_bytes::is_equal;
 
@@ -59,7 +59,7 @@ pub struct Contents<'v> {
 #[derive(Clone, Copy)]
 enum Source<'v> {
     Published(&'v View),
-    Writer(&'v Tree, &'v Retained),
+    Writer(&'v Working),
 }
 
 impl<'v> Contents<'v> {
@@ -75,8 +75,8 @@ impl<'v> Contents<'v> {
     }
 
     /// `revision` is that of the running write, or the state's.
-    pub(crate) fn of_writer(tree: &'v Tree, revision: i64, state: &'v State, retained: &'v Retained) -> Self {
-        let source = Source::Writer(tree, retained);
+    pub(crate) fn of_writer(working: &'v Working, revision: i64) -> Self {
+        let (source, state) = (Source::Writer(working), &working.state);
         Contents { source, trust: Trust::Unexpired, revision, state, mode: ReadMode::default() }.verifying()
     }
 
@@ -264,14 +264,22 @@ impl<'v> Contents<'v> {
     pub(crate) fn retained(&self) -> &'v Retained {
         match self.source {
             Source::Published(view) => &view.retained,
-            Source::Writer(_, retained) => retained,
+            Source::Writer(working) => &working.retained,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn tables(&self) -> Option<&'v Tables> {
+        match self.source {
+            Source::Published(view) => view.tables(),
+            Source::Writer(working) => working.tables.current.as_deref(),
         }
     }
 
     /// The writer's contents, for a lookup that needs the same upper pages as the others of its batch.
     #[inline]
     pub(crate) fn for_batch(self) -> Self {
-        let Source::Writer(tree, _) = self.source else { return self };
+        let Source::Writer(Working { tree, .. }) = self.source else { return self };
         Contents { trust: tree.trust_of_batch().unwrap_or(self.trust), ..self }
     }
 
@@ -291,7 +299,7 @@ impl<'v> Contents<'v> {
 
     pub(crate) fn lookup(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {
         match self.source {
-            Source::Writer(tree, _) if tree.has_cached_positions() => {
+            Source::Writer(Working { tree, .. }) if tree.has_cached_positions() => {
                 let (value, _descent) = tree.find_in(self.bucket(bucket), key)?;
                 Ok(value)
             }
@@ -311,7 +319,7 @@ impl<'v> Contents<'v> {
     pub(crate) fn bucket(&self, bucket: Bucket) -> BucketView<'v> {
         let (bucket, misses) = match self.source {
             Source::Published(view) => (view.txn().bucket(bucket), &view.misses),
-            Source::Writer(tree, _) => {
+            Source::Writer(Working { tree, .. }) => {
                 let bucket = tree.bucket(bucket);
                 (bucket, bucket.context.misses)
             }
@@ -331,7 +339,7 @@ impl<'v> Contents<'v> {
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'v>> {
         match self.source {
             Source::Published(view) => view.txn().open_value(),
-            Source::Writer(tree, _) => tree.open_value(),
+            Source::Writer(Working { tree, .. }) => tree.open_value(),
         }
     }
 

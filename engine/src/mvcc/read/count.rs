@@ -17,7 +17,7 @@ use super::contents::{Contents, decode_head};
 use crate::btree::{Cursor, Direction, Skip, Weight};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
-use crate::mvcc::base::{BaseCount, Numbers};
+use crate::mvcc::base::Numbers;
 use crate::mvcc::inconsistencies::malformed_head;
 use crate::mvcc::layout::head::Newest;
 use crate::mvcc::layout::record::{KeyValue, Record};
@@ -48,15 +48,13 @@ impl<'v> Contents<'v> {
 
         let (from, to) = entries.bounds();
         let (live_heads, shadowing) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
-        let BaseCount { weight: in_base, inexact } = self.count_base(range)?;
-        if !inexact.is_empty() && !self.is_latest(at) {
+        let of_base = self.count_base(range)?;
+        // The record of a later blind put does not tell whether it has created its key.
+        if !of_base.is_exact() && !self.is_latest(at) && self.base().last_blind_put > at {
             return self.count_one_by_one(range, at);
         }
-        let mut now = live_heads.wrapping_sub(shadowing).wrapping_add_signed(in_base);
-        for part in &inexact {
-            now =
-                now.wrapping_add_signed(-self.max_count(part)?).wrapping_add(self.count_one_by_one(part, 0)?);
-        }
+        let in_base = of_base.weight - self.counted_twice(range, &of_base)?;
+        let now = live_heads.wrapping_sub(shadowing).wrapping_add_signed(in_base);
         if self.is_latest(at) {
             return Ok(now);
         }
@@ -78,6 +76,11 @@ impl<'v> Contents<'v> {
             return self.count(range, 0);
         }
         Ok(self.max_count(range)?.max(0).cast_unsigned())
+    }
+
+    /// Whether the history after `at` has at most about `max_bytes`. It reads none of it.
+    pub(in crate::mvcc) fn is_history_within(&self, at: i64, max_bytes: u64) -> Result<bool, Error> {
+        LaterHistory::new(self, at)?.is_within(max_bytes)
     }
 
     /// Starts with the current count `now`, and undoes the creations and deletions after `at`.

@@ -100,7 +100,9 @@ impl<'v> Contents<'v> {
         at: i64,
         numbers: Numbers,
     ) -> Result<Option<KeyState<'v>>, Error> {
-        let young = match self.head(key)? {
+        let probe = self.probe(key).inspect(|probe| probe.prefetch());
+        let head = if probe.is_none_or(|probe| probe.may_have_head(key)) { self.head(key)? } else { None };
+        let young = match head {
             Some(bytes) => self.young_state(key, bytes, at)?,
             None => YoungState::NoRecord,
         };
@@ -110,7 +112,9 @@ impl<'v> Contents<'v> {
             }
             YoungState::Exists(found) | YoungState::Blind(found) => Ok(Some(found)),
             YoungState::Absent => Ok(None),
-            YoungState::NoRecord => self.base_state(key, numbers),
+            YoungState::NoRecord => {
+                self.probed_entry(probe, key, numbers)?.map_or(Ok(None), |entry| entry.state())
+            }
         }
     }
 

@@ -49,6 +49,8 @@ pub struct Range<'v> {
     failed: Option<Error>,
     /// Set by the first step in a store with a base.
     merge: Option<Box<Merge<'v>>>,
+    /// The keys that were visited since the last one that existed.
+    deleted_in_a_row: usize,
 }
 
 /// Joins the heads of a range with the entries of the base.
@@ -56,8 +58,6 @@ struct Merge<'v> {
     base: BaseCursor<'v>,
     /// The next head. The range's buffer has its full key.
     head: Option<(Page<'v>, usize)>,
-    /// The keys since the last one that existed.
-    deleted_in_a_row: usize,
 }
 
 /// Batches begin with this size and grow by this factor, if the caller has a limit or the device is needed.
@@ -73,6 +73,15 @@ enum Position {
     Before,
     Inside,
     After,
+}
+
+/// Counts a deleted key, and returns whether the search for the next existing one is due. After each that fails, twice as
+/// many keys pay for the next.
+#[inline]
+fn count_deleted(in_a_row: &mut usize) -> bool {
+    *in_a_row += 1;
+    let first = MAX_DELETED_IN_A_ROW.get();
+    in_a_row.is_multiple_of(first) && (*in_a_row / first).is_power_of_two()
 }
 
 impl<'v> Contents<'v> {
@@ -101,6 +110,7 @@ impl<'v> Contents<'v> {
             key: Vec::new(),
             failed: None,
             merge: None,
+            deleted_in_a_row: 0,
         }
     }
 
@@ -300,6 +310,10 @@ impl<'v> Range<'v> {
             };
             if let Some(found) = found {
                 self.ahead.push(KeyPlace::Leaf(*leaf, index), found);
+                self.deleted_in_a_row = 0;
+            } else if count_deleted(&mut self.deleted_in_a_row) {
+                leaf.key(index, &mut self.key);
+                return self.skip_deleted(None).map(|_| true);
             }
         }
         if indexes.start == indexes.end {
@@ -322,7 +336,7 @@ impl<'v> Range<'v> {
             }
             None => {
                 let base = BaseCursor::new(self.range.clone(), self.direction);
-                Box::new(Merge { base, head: None, deleted_in_a_row: 0 })
+                Box::new(Merge { base, head: None })
             }
         };
         let mut has_more = true;
@@ -373,30 +387,31 @@ impl<'v> Range<'v> {
 
         if let Some((place, found)) = found {
             self.ahead.push(place, found);
-            merge.deleted_in_a_row = 0;
-        } else if let Some(entry) = entry.filter(|_| self.lookups.is_latest(self.at)) {
-            merge.deleted_in_a_row += 1;
-            if merge.deleted_in_a_row >= MAX_DELETED_IN_A_ROW.get() {
-                self.skip_deleted(merge, entry.key)?;
-            }
+            self.deleted_in_a_row = 0;
+        } else if count_deleted(&mut self.deleted_in_a_row)
+            && self.skip_deleted(entry.map(|entry| entry.key))?
+        {
+            *merge = Merge { base: BaseCursor::new(self.range.clone(), self.direction), head: None };
         }
         Ok(true)
     }
 
-    /// Starts both layers again after the deleted keys that follow `key`.
+    /// Starts again after the deleted keys that follow `key`, or the key in the buffer. Returns false if it finds none.
     #[cold]
-    fn skip_deleted(&mut self, merge: &mut Merge<'v>, key: &[u8]) -> Result<(), Error> {
-        merge.deleted_in_a_row = 0;
-        let Some(rest) = self.lookups.skip_deleted(merge.base.range(), key, self.direction)? else {
-            return Ok(());
+    fn skip_deleted(&mut self, key: Option<&[u8]>) -> Result<bool, Error> {
+        let (key, passed) = (key.unwrap_or(&self.key), (self.at, self.deleted_in_a_row));
+        if self.range.end == End::Single {
+            return Ok(false);
+        }
+        let Some(rest) = self.lookups.skip_deleted(&self.range, key, self.direction, passed)? else {
+            return Ok(false);
         };
         crossed!(MAX_DELETED_IN_A_ROW, let rest = KeyRange::between(key, Some(key)));
-        *merge =
-            Merge { base: BaseCursor::new(rest.clone(), self.direction), head: None, deleted_in_a_row: 0 };
         self.position = if rest.is_empty() { Position::After } else { Position::Before };
         self.range = rest;
         self.leaf = None;
-        Ok(())
+        self.deleted_in_a_row = 0;
+        Ok(true)
     }
 
     /// The next head that can matter. Its full key is then in the buffer.

@@ -28,13 +28,15 @@ impl<'v> Contents<'v> {
         self.in_parallel(|contents| items.retain(|item| read(contents, item).is_err()));
     }
 
-    /// [`Contents::get_key_value`] for each key, in their order. Pages that are missing are read together.
+    /// [`Contents::get_key_value`] for each key, in their order. Their misses of the CPU's cache overlap, and pages that are
+    /// missing are read together.
     pub fn get_many(&self, keys: &[&[u8]], at: i64) -> Result<Vec<Option<KeyValueRef<'v>>>, Error> {
         let mut results = Vec::with_capacity(keys.len());
         for keys in keys.chunks(PARALLEL_GETS.get()) {
             if !results.is_empty() {
                 crossed!(PARALLEL_GETS, results.clear());
             }
+            self.prefetch_entries(keys);
             let mut found = vec![None; keys.len()];
             self.fetch_each((0..keys.len()).collect(), |contents, index| {
                 found[*index] = Some(contents.get_key_value(keys[*index], at)?);

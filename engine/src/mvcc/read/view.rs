@@ -16,6 +16,7 @@ use crate::btree::{
     ViewPriority,
 };
 use crate::error::Error;
+use crate::mvcc::base::Tables;
 use crate::mvcc::compression::Retained;
 use crate::mvcc::layout::state::State;
 use crate::mvcc::{
@@ -43,8 +44,8 @@ impl Clone for View {
 }
 
 impl View {
-    pub(crate) fn new(txn: ReadTxn, state: State) -> View {
-        View::of(Arc::new(Published { txn, state }))
+    pub(crate) fn new(txn: ReadTxn, state: State, tables: Option<Arc<Tables>>) -> View {
+        View::of(Arc::new(Published { txn, state, tables }))
     }
 
     #[inline]
@@ -86,6 +87,15 @@ impl View {
 
     pub(in crate::mvcc) fn state(&self) -> &State {
         &self.published.state
+    }
+
+    #[inline]
+    pub(super) fn tables(&self) -> Option<&Tables> {
+        self.published.tables.as_deref()
+    }
+
+    pub(in crate::mvcc) fn shared_tables(&self) -> Option<Arc<Tables>> {
+        self.published.tables.clone()
     }
 
     /// The contents of this view, in the same form as a running write offers them.
@@ -345,6 +355,7 @@ struct LastRead {
 pub(super) struct Published {
     pub(super) txn: ReadTxn,
     pub(super) state: State,
+    tables: Option<Arc<Tables>>,
 }
 
 /// The newest published state, which many threads read and one replaces.

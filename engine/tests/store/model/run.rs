@@ -292,6 +292,9 @@ impl Run {
             self.operations += 1;
         }
         self.forget_at_times();
+        if self.log.len().is_multiple_of(50) {
+            self.store.set_max_table_bytes([usize::MAX, 500, usize::MAX][self.log.len() / 50 % 3]);
+        }
         if self.rng.random_bool(checkpoint / 3.0) {
             self.store.defragment_begin();
         }
@@ -413,12 +416,7 @@ impl Run {
                 let index = self.operations as usize % self.old_hints.len();
                 self.store.offer_hints(self.old_hints.swap_remove(index));
             }
-            5 | 6 if !self.pinned.is_empty() => {
-                let view = &self.pinned[self.operations as usize % self.pinned.len()];
-                self.store
-                    .offer_base_heads(view.find_base_heads(own.chain(all).map(|key| key.to_vec().into())));
-            }
-            7 => self.store.prepare_writes(own.chain(all.take(4))),
+            6 | 7 => self.store.prepare_writes(own.chain(all.take(4))),
             _ => {}
         }
     }

@@ -68,10 +68,7 @@ impl Group {
     /// Applies the entries that are not applied yet, and keeps their responses.
     pub(super) fn apply(&mut self, machine: &mut Machine) -> Result<(), Error> {
         let mut applied = 0_usize;
-        while let Some(next) = self.unapplied.front_mut() {
-            if let Some(heads) = next.entry.base_heads.take() {
-                machine.state.store_mut().offer_base_heads(*heads);
-            }
+        while !self.unapplied.is_empty() {
             if applied.is_multiple_of(LOOKUP_ENTRIES.get()) {
                 if applied > 0 {
                     crossed!(LOOKUP_ENTRIES);

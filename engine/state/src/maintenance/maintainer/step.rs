@@ -54,6 +54,7 @@ impl Maintainer {
         let written = if lacks_address_space { self.wait_for_write() } else { self.finished_write() };
         let now = (self.clock)();
         self.adjust_to_memory(store, now);
+        store.set_max_table_bytes(self.full_bytes / 2);
         self.update_speed(store, now);
         // The sweep follows the writes, so under a steady load it never ends. It is late only while hashes hold it up.
         let is_held = store.compaction_pending() && self.is_hashing();
