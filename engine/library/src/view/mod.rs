@@ -184,8 +184,8 @@ impl View {
         Ok((!is_hidden).then_some(stored))
     }
 
-    /// The values of several keys, in the order of `keys`. In a store that is larger than the memory, their reads from
-    /// the device are in flight together, which is faster than a [`View::get`] for each.
+    /// The values of several keys, in the order of `keys`. Their waits for the memory overlap, and so do their
+    /// reads from the device in a store that is larger than the memory. That is faster than a [`View::get`] for each.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -274,7 +274,7 @@ impl View {
 
     /// The number of keys in a range. It takes logarithmic time in a view of [`Store::view`](crate::Store::view). At an
     /// older revision it scans the later changes or the keys of the range, whichever are fewer. It does the same with
-    /// the expired keys that are not deleted yet. Beyond the memory, it scans the keys that lie near recent puts.
+    /// the expired keys that are not deleted yet. Beyond the memory, it looks up each recently put key.
     pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
         let KeyRange(range) = range.into().validated()?;
         let records = reserved::within(&range).map_or(Ok(0), |records| self.count_with_reserved(&records))?;
