@@ -39,7 +39,7 @@ pub(crate) enum Numbers {
 enum Unusable {
     /// Its page may be missing, and the reader must find that out.
     MayBeUncached,
-    /// Its bytes, or the page that leads to them, are corrupt.
+    /// Its bytes are corrupt, or a page that leads to them is corrupt or missing.
     Changed,
 }
 
@@ -60,7 +60,7 @@ impl<'v> Contents<'v> {
         let mut found: Option<Entry<'v>> = None;
         for (run, table) in probe.runs() {
             for slot in table.candidates(probe.hash) {
-                let entry = match entry_of_slot(&bucket, run, slot)? {
+                let entry = match entry_of_slot(&bucket, run, slot) {
                     Ok(entry) if is_equal(entry.key, key) => entry,
                     Ok(_) => continue,
                     Err(Unusable::MayBeUncached) => return self.entry_by_indexes(key, numbers),
@@ -113,23 +113,19 @@ fn likely_entry<'v>(run: &TableOfRun, rest: &'v [u8]) -> &'v [u8] {
 
 /// The entry of a slot, verified by the slot's checksum.
 #[inline]
-fn entry_of_slot<'v>(
-    bucket: &BucketView<'v>,
-    run: &TableOfRun,
-    slot: Slot,
-) -> Result<Result<Entry<'v>, Unusable>, Error> {
-    let (part, offset, rest) = find_slot(bucket, run, slot)?;
+fn entry_of_slot<'v>(bucket: &BucketView<'v>, run: &TableOfRun, slot: Slot) -> Result<Entry<'v>, Unusable> {
+    let (part, offset, rest) = find_slot(bucket, run, slot).map_err(|_| Unusable::Changed)?;
     let may_touch = |len| bucket.pager.may_touch(part.value, offset..offset + len, bucket.context);
     prefetch(likely_entry(run, rest));
     // The length of an entry is in its first page.
     if !may_touch(1) {
-        return Ok(Err(Unusable::MayBeUncached));
+        return Err(Unusable::MayBeUncached);
     }
-    Ok(match Entry::stored_len(rest).and_then(|len| rest.get(..len)) {
+    match Entry::stored_len(rest).and_then(|len| rest.get(..len)) {
         Some(bytes) if !may_touch(bytes.len()) => Err(Unusable::MayBeUncached),
         Some(bytes) if slot.is_of(bytes) => Entry::decode(bytes).ok_or(Unusable::Changed),
         _ => Err(Unusable::Changed),
-    })
+    }
 }
 
 impl<'v> Contents<'v> {

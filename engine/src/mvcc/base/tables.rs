@@ -32,6 +32,8 @@ use crate::thresholds::{BUILT_ENTRIES_PER_LOOKUP, MAX_TABLE_RUN_BYTES};
 const FILTER_BITS_PER_ENTRY: usize = 4;
 /// Building the filter counts like a table with this fraction of the entries.
 const FILTER_COST_DIVISOR: usize = 8;
+/// Reading this many bytes of a run for its table takes as long as adding an entry.
+const BYTES_PER_BUILT_ENTRY: usize = 256;
 /// The tables may take this fraction of the memory, unless the store's owner says otherwise.
 const DEFAULT_MEMORY_DIVISOR: u64 = 32;
 
@@ -39,6 +41,7 @@ const DEFAULT_MEMORY_DIVISOR: u64 = 32;
 #[derive(Clone)]
 pub(super) struct TableOfRun {
     pub(super) id: u64,
+    entries: usize,
     /// The average length of an entry.
     pub(super) entry_bytes: usize,
     table: Arc<OnceLock<RunTable>>,
@@ -51,11 +54,10 @@ pub(super) struct PartitionTables {
     /// Allocated at its first use.
     heads: OnceLock<Box<[AtomicU64]>>,
     entries: usize,
-    /// The entries of the runs that had no table at first.
-    missing_entries: usize,
     /// A run is too long for a table.
     is_too_long: bool,
     lookups: AtomicUsize,
+    is_building: AtomicBool,
     start: Box<[u8]>,
 }
 
@@ -65,17 +67,15 @@ impl PartitionTables {
             Some(run) => run.clone(),
             None => TableOfRun::new(&info, None),
         };
-        let runs: Box<[_]> = partition.runs().rev().map(of_run).collect();
-        let missing = partition.runs().rev().zip(&runs).filter(|(_, run)| run.table.get().is_none());
         PartitionTables {
             is_ready: AtomicBool::new(false),
             heads: OnceLock::new(),
             entries: partition.runs().map(|info| info.entries as usize).sum(),
-            missing_entries: missing.map(|(info, _)| info.entries as usize).sum(),
             is_too_long: partition.runs().any(|info| info.stored_bytes as usize > MAX_TABLE_RUN_BYTES.get()),
             lookups: AtomicUsize::new(0),
+            is_building: AtomicBool::new(false),
             start: partition.start.into(),
-            runs,
+            runs: partition.runs().rev().map(of_run).collect(),
         }
     }
 
@@ -103,7 +103,8 @@ impl PartitionTables {
 impl TableOfRun {
     pub(super) fn new(info: &RunInfo, table: Option<RunTable>) -> TableOfRun {
         let table = Arc::new(table.map(OnceLock::from).unwrap_or_default());
-        TableOfRun { id: info.id, entry_bytes: (info.stored_bytes / info.entries.max(1)) as usize, table }
+        let entries = info.entries as usize;
+        TableOfRun { id: info.id, entries, entry_bytes: info.stored_bytes as usize / entries.max(1), table }
     }
 }
 
@@ -295,15 +296,23 @@ impl<'v> Contents<'v> {
     /// Returns whether it has made the partition ready.
     #[inline(never)]
     fn count_lookup(&self, partition: &PartitionTables, memory: &Arc<TableMemory>) -> bool {
+        let missing = || partition.runs.iter().filter(|run| run.table.get().is_none());
+        let entries = missing().map(|run| run.entries).sum();
         // Building would read a whole partition from the device for one key.
-        if partition.is_too_long || !memory.has_room(partition.missing_entries) || self.is_cold() {
+        if partition.is_too_long || !memory.has_room(entries) || self.is_cold() {
             return false;
         }
-        let work = partition.missing_entries + partition.entries / FILTER_COST_DIVISOR;
-        let lookups = partition.lookups.fetch_add(1, Relaxed) + 1;
+        let bytes: usize = missing().map(|run| run.entries * run.entry_bytes).sum();
+        let work = entries + bytes / BYTES_PER_BUILT_ENTRY + partition.entries / FILTER_COST_DIVISOR;
+        let is_due = partition.lookups.fetch_add(1, Relaxed) >= work / BUILT_ENTRIES_PER_LOOKUP.get();
+        if !is_due || partition.is_building.swap(true, Relaxed) {
+            return false;
+        }
         // An error concerns bytes that this lookup may not need. The next attempt follows after as many lookups.
-        lookups.is_multiple_of(work / BUILT_ENTRIES_PER_LOOKUP.get() + 1)
-            && self.make_ready(partition, memory).unwrap_or(false)
+        let is_ready = self.make_ready(partition, memory).unwrap_or(false);
+        partition.lookups.store(0, Relaxed);
+        partition.is_building.store(is_ready, Relaxed);
+        is_ready
     }
 
     #[cold]
