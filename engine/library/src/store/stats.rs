@@ -22,8 +22,8 @@ const MAX_KEYSPACES: usize = 16 << 10;
 pub struct Stats {
     /// The data of the whole store.
     pub data: DataStats,
-    /// The data of each table and keyspace that has keys or history, by its name. It has all tables, and at least
-    /// the first 16,384 keyspaces. In a store with over 16,384 keys outside of all keyspaces, it can lack a keyspace whose
+    /// The data of each table and keyspace that has keys or history, by its name. Of those without a record of types,
+    /// it has at most the first 16,384. In a store with over 16,384 keys outside of all keyspaces, it can lack a keyspace whose
     /// name begins like those keys or has a control character.
     pub tables: BTreeMap<String, DataStats>,
     /// The length of the database file. Writes since the last checkpoint are only in the log.

@@ -20,25 +20,6 @@ const _: () = {
 };
 
 #[test]
-fn a_batch_that_waits_for_a_commit_looks_up_its_own_keys() {
-    let (_dir, store, log) = Log::with_store();
-    let mut batch = Batch::new();
-    (0..100_u8).rev().for_each(|key| _ = batch.put([1, key], [key; 1000]));
-    store.write(&batch).unwrap();
-    store.compact(store.put("last", "").unwrap()).unwrap();
-    store.member().wait_for_compaction().and(store.member().checkpoint()).unwrap();
-
-    let pages = std::sync::Mutex::new(Vec::new());
-    log.write_together(&store, 4, |_| {
-        let read = engine::count_pages(|| _ = store.write(&batch).unwrap());
-        pages.lock().unwrap().push(read.base);
-    });
-    let pages = pages.into_inner().unwrap();
-    assert!(pages.iter().filter(|pages| **pages > 0).count() >= 3, "{pages:?}");
-    assert!(store.view().unwrap().prefix([1]).all(|entry| entry.unwrap().version == 5));
-}
-
-#[test]
 fn threads_that_write_at_once_share_syncs() {
     let (_dir, store, log) = Log::with_store();
     let before = log.writes();

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 
 use base::thresholds::crossed;
 
+use super::Numbers;
 use super::cursor::RunCursor;
 use super::entry::Older;
 use super::partition::Partition;
@@ -146,25 +147,36 @@ impl<'v> Contents<'v> {
         Ok(twice)
     }
 
-    /// Whether a range has no key at the current revision. It looks up unresolved puts, but never reads all keys.
-    pub(super) fn is_empty_now(&self, range: &KeyRange) -> Result<bool, Error> {
-        let count = self.count_base(range)?;
-        let tree_range = self.tree_range_of(range)?;
-        let (from, to) = tree_range.bounds();
+    /// Whether no key lies within these bounds at the current revision. It ends with the first partition that has one.
+    pub(super) fn is_empty_now(&self, within: KeyBounds<'_>) -> Result<bool, Error> {
+        let mut partition = self.partition_of(within.start)?;
+        while self.is_part_empty(&partition, within.inside(&partition))? {
+            let Some(next) = partition.end.filter(|next| within.end.is_none_or(|end| *next < end)) else {
+                return Ok(true);
+            };
+            partition = self.partition_of(next)?;
+        }
+        Ok(false)
+    }
+
+    fn is_part_empty(&self, partition: &Partition<'v>, part: KeyBounds<'_>) -> Result<bool, Error> {
+        let heads = self.heads_between(part.start, part.end)?;
+        let (from, to) = heads.bounds();
         let (live_heads, shadowing) = Weight::split(self.bucket(schema::KEYS).count(from, to)?);
-        let mut left = count.weight - shadowing.cast_signed();
-        let unknown = count.inexact.iter().flat_map(Partition::runs).map(|run| i64::from(run.unknown));
-        if live_heads > 0 || left > unknown.sum() {
+        if live_heads > 0 {
             return Ok(false);
         }
-        for partition in &count.inexact {
-            if left > 0 {
-                let part = KeyBounds::of(range).inside(partition).to_range();
-                let puts = self.unresolved_entries(partition, &part, Vec::new(), usize::MAX)?;
-                left -= self.count_replacing(partition, puts.unwrap_or_default())?;
-            }
+        let at_most = self.weight_in(partition, part)? - shadowing.cast_signed();
+        if at_most <= 0 || at_most > partition.runs().map(|run| i64::from(run.unknown)).sum() {
+            return Ok(at_most <= 0);
         }
-        Ok(left <= 0)
+        // Usually these puts are of keys that exist, and the first lookup ends the search.
+        let mut puts = Vec::new();
+        let are_deleted = self.visit_unresolved_entries(partition, &part.to_range(), |key, below| {
+            puts.push((key.into(), below));
+            Ok(self.state_of(key, 0, Numbers::Unused)?.is_none())
+        })?;
+        Ok(are_deleted && self.count_replacing(partition, puts)? >= at_most)
     }
 
     /// The unresolved puts in a part of a partition. `None` if there are more than `max_puts`.
@@ -191,33 +203,35 @@ impl<'v> Contents<'v> {
             }
             found = heads.step(Direction::Forward, Skip::NotLive)?;
         }
-        self.unresolved_entries(partition, part, puts, max_puts)
+        let are_few = self.visit_unresolved_entries(partition, part, |key, below| {
+            puts.push((key.into(), below));
+            Ok(puts.len() <= max_puts)
+        })?;
+        Ok(are_few.then_some(puts))
     }
 
-    /// Adds those of the deltas to `puts`.
-    fn unresolved_entries(
+    /// Passes the unresolved puts of the deltas to `visit`, while that returns true. Returns whether it has passed all.
+    fn visit_unresolved_entries(
         &self,
         partition: &Partition<'v>,
         part: &KeyRange,
-        mut puts: Vec<Unresolved<'v>>,
-        max_puts: usize,
-    ) -> Result<Option<Vec<Unresolved<'v>>>, Error> {
+        mut visit: impl FnMut(&'v [u8], usize) -> Result<bool, Error>,
+    ) -> Result<bool, Error> {
         let mut cost = 0;
         for (below, info) in partition.runs().enumerate().filter(|(_, info)| info.unknown > 0) {
             let mut cursor = RunCursor::at(self, info, info.entries, Some(&part.start), Direction::Forward)?;
             while let Some(entry) = cursor.next(self)?.filter(|entry| part.ends_after(entry.key)) {
                 cost += 1;
                 if entry.older() == Older::Unknown {
-                    if puts.len() == max_puts {
-                        return Ok(None);
+                    if !visit(entry.key, below)? {
+                        return Ok(false);
                     }
                     cost += KEYS_PER_BLIND_LOOKUP.real() as u64;
-                    puts.push((entry.key.into(), below));
                 }
             }
         }
         self.note_scattered_read(cost * COUNTED_KEY_BYTES);
-        Ok(Some(puts))
+        Ok(true)
     }
 
     /// How many of these puts have replaced a key.

@@ -5,7 +5,7 @@
 //! deleted keys in a row tries *candidates* for the end of that stretch:
 //!
 //! 1. The last head before the next live one. If keys are deleted in order, that is the end.
-//! 2. Otherwise the edge of the partition, and then the rows of its runs, by bisection.
+//! 2. Otherwise the edges of the partitions, and then the rows of the last one's runs, by bisection.
 //!
 //! That stretch has no key at the current revision. At an older one it ends at the first key that was deleted later.
 
@@ -35,7 +35,7 @@ struct Stretch<'r, 'v> {
 
 impl<'v> Contents<'v> {
     /// The rest of a range after the keys that do not exist at `at`, from the deleted `key` on in this direction. `None`
-    /// if it finds none. The caller has passed `deleted` such keys, and this costs at most in proportion to them.
+    /// if it finds none. The caller has passed `deleted` such keys, which limits the later history that this reads.
     pub(in crate::mvcc) fn skip_deleted(
         &self,
         range: &KeyRange,
@@ -96,8 +96,8 @@ impl Stretch<'_, '_> {
         if self.direction.order(&self.bound, within).is_ge() {
             return Ok(within == candidate);
         }
-        let between = KeyRange::between(within.min(&self.bound), Some(within.max(&self.bound)));
-        if is_long(within) || !self.contents.is_empty_now(&between)? {
+        let between = KeyBounds { start: within.min(&self.bound), end: Some(within.max(&self.bound)) };
+        if is_long(within) || !self.contents.is_empty_now(between)? {
             return Ok(false);
         }
         self.bound = within.to_vec();
@@ -127,12 +127,22 @@ impl Stretch<'_, '_> {
     }
 
     fn pass_entries(&mut self) -> Result<(), Error> {
-        let partition = self.contents.partition_of(&self.bound)?;
-        let edge = if self.direction == Direction::Forward { partition.end } else { Some(partition.start) };
-        if !edge.map_or(Ok(false), |edge| self.extend_to(edge))? {
-            partition.runs().try_for_each(|info| self.pass_rows(info))?;
+        loop {
+            let (partition, edge) = if self.direction == Direction::Forward {
+                let partition = self.contents.partition_of(&self.bound)?;
+                (partition, partition.end)
+            } else {
+                let Some(partition) = self.contents.partition_before(Some(&self.bound))? else {
+                    return Ok(());
+                };
+                (partition, Some(partition.start))
+            };
+            // The edge of a corrupt partition may not lie ahead.
+            let edge = edge.filter(|edge| self.direction.order(&self.bound, edge).is_lt());
+            if !edge.map_or(Ok(false), |edge| self.extend_to(edge))? {
+                return partition.runs().try_for_each(|info| self.pass_rows(info));
+            }
         }
-        Ok(())
     }
 
     fn pass_rows(&mut self, info: RunInfo) -> Result<(), Error> {

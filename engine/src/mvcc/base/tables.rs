@@ -26,7 +26,7 @@ use crate::mvcc::layout::long_keys::{common_bytes, is_long};
 use crate::mvcc::{Contents, Working};
 use crate::schema;
 use crate::short_bytes::strip_prefix;
-use crate::thresholds::{BUILT_ENTRIES_PER_LOOKUP, MAX_TABLE_RUN_BYTES};
+use crate::thresholds::BUILT_ENTRIES_PER_LOOKUP;
 
 /// The filter has this many bits for each entry. With a head for every fourth key, it errs once in fifty times.
 const FILTER_BITS_PER_ENTRY: usize = 4;
@@ -54,8 +54,6 @@ pub(super) struct PartitionTables {
     /// Allocated at its first use.
     heads: OnceLock<Box<[AtomicU64]>>,
     entries: usize,
-    /// A run is too long for a table.
-    is_too_long: bool,
     lookups: AtomicUsize,
     is_building: AtomicBool,
     start: Box<[u8]>,
@@ -71,7 +69,6 @@ impl PartitionTables {
             is_ready: AtomicBool::new(false),
             heads: OnceLock::new(),
             entries: partition.runs().map(|info| info.entries as usize).sum(),
-            is_too_long: partition.runs().any(|info| info.stored_bytes as usize > MAX_TABLE_RUN_BYTES.get()),
             lookups: AtomicUsize::new(0),
             is_building: AtomicBool::new(false),
             start: partition.start.into(),
@@ -299,7 +296,7 @@ impl<'v> Contents<'v> {
         let missing = || partition.runs.iter().filter(|run| run.table.get().is_none());
         let entries = missing().map(|run| run.entries).sum();
         // Building would read a whole partition from the device for one key.
-        if partition.is_too_long || !memory.has_room(entries) || self.is_cold() {
+        if !memory.has_room(entries) || self.is_cold() {
             return false;
         }
         let bytes: usize = missing().map(|run| run.entries * run.entry_bytes).sum();

@@ -51,6 +51,9 @@ pub struct Range<'v> {
     merge: Option<Box<Merge<'v>>>,
     /// The keys that were visited since the last one that existed.
     deleted_in_a_row: usize,
+    /// After this many of them, it searches for the next existing key. Each search doubles it, so that a scan over many
+    /// short gaps makes few.
+    search_after: usize,
 }
 
 /// Joins the heads of a range with the entries of the base.
@@ -65,6 +68,8 @@ const FAST_GROWTH: usize = 4;
 /// Batches soon grow to this size. Beyond it they are a quarter of the keys so far, which limits the wasted lookups.
 const BATCH: usize = 32;
 const MAX_BATCH: usize = 128;
+/// A search that has passed deleted keys raises [`Range::search_after`] only up to this. So many cost more than a search.
+const MAX_KEYS_BETWEEN_SEARCHES: usize = 256;
 /// Like [`SHORT_RANGE_KEYS`], for the bytes that a range has read from the device.
 const SHORT_BYTES: u64 = 128 << 10;
 
@@ -73,15 +78,6 @@ enum Position {
     Before,
     Inside,
     After,
-}
-
-/// Counts a deleted key, and returns whether the search for the next existing one is due. After each that fails, twice as
-/// many keys pay for the next.
-#[inline]
-fn count_deleted(in_a_row: &mut usize) -> bool {
-    *in_a_row += 1;
-    let first = MAX_DELETED_IN_A_ROW.get();
-    in_a_row.is_multiple_of(first) && (*in_a_row / first).is_power_of_two()
 }
 
 impl<'v> Contents<'v> {
@@ -111,6 +107,7 @@ impl<'v> Contents<'v> {
             failed: None,
             merge: None,
             deleted_in_a_row: 0,
+            search_after: MAX_DELETED_IN_A_ROW.get(),
         }
     }
 
@@ -311,7 +308,9 @@ impl<'v> Range<'v> {
             if let Some(found) = found {
                 self.ahead.push(KeyPlace::Leaf(*leaf, index), found);
                 self.deleted_in_a_row = 0;
-            } else if count_deleted(&mut self.deleted_in_a_row) {
+            } else if self.deleted_in_a_row < self.search_after {
+                self.deleted_in_a_row += 1;
+            } else {
                 leaf.key(index, &mut self.key);
                 return self.skip_deleted(None).map(|_| true);
             }
@@ -388,9 +387,9 @@ impl<'v> Range<'v> {
         if let Some((place, found)) = found {
             self.ahead.push(place, found);
             self.deleted_in_a_row = 0;
-        } else if count_deleted(&mut self.deleted_in_a_row)
-            && self.skip_deleted(entry.map(|entry| entry.key))?
-        {
+        } else if self.deleted_in_a_row < self.search_after {
+            self.deleted_in_a_row += 1;
+        } else if self.skip_deleted(entry.map(|entry| entry.key))? {
             *merge = Merge { base: BaseCursor::new(self.range.clone(), self.direction), head: None };
         }
         Ok(true)
@@ -399,18 +398,17 @@ impl<'v> Range<'v> {
     /// Starts again after the deleted keys that follow `key`, or the key in the buffer. Returns false if it finds none.
     #[cold]
     fn skip_deleted(&mut self, key: Option<&[u8]>) -> Result<bool, Error> {
-        let (key, passed) = (key.unwrap_or(&self.key), (self.at, self.deleted_in_a_row));
-        if self.range.end == End::Single {
-            return Ok(false);
-        }
-        let Some(rest) = self.lookups.skip_deleted(&self.range, key, self.direction, passed)? else {
+        let (key, passed) = (key.unwrap_or(&self.key), std::mem::take(&mut self.deleted_in_a_row));
+        self.search_after = passed.saturating_mul(2);
+        let Some(rest) = self.lookups.skip_deleted(&self.range, key, self.direction, (self.at, passed))?
+        else {
             return Ok(false);
         };
+        self.search_after = self.search_after.min(passed.max(MAX_KEYS_BETWEEN_SEARCHES));
         crossed!(MAX_DELETED_IN_A_ROW, let rest = KeyRange::between(key, Some(key)));
         self.position = if rest.is_empty() { Position::After } else { Position::Before };
         self.range = rest;
         self.leaf = None;
-        self.deleted_in_a_row = 0;
         Ok(true)
     }
 

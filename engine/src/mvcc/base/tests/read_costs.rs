@@ -1,6 +1,7 @@
 //! A read costs what it returns, whatever the store has been through. The cost is the number of pages that it verifies.
 
 use super::*;
+use crate::tests::PAGE_VISITS;
 
 const KEYS: u32 = 20_000;
 const SHAPE: BaseShape = BaseShape {
@@ -114,6 +115,7 @@ fn a_count_reads_only_the_unresolved_puts() {
 
     store.set_blind_puts(false);
     sweep_all(&mut store);
+    store.working.take_delta_read_bytes();
     assert!(count_pages(&mut store, 0, KEYS) <= at_first + 8);
     assert!(store.working.take_delta_read_bytes() > 0, "the counts ask for a fold");
 }
@@ -169,13 +171,30 @@ fn the_first_key_costs_the_same_after_any_deletions() {
                     let mut range = if is_descending { range.descending() } else { range };
                     assert_eq!(range.try_next().unwrap().unwrap().key, nth(first));
                 });
-                // Only a bisection reads several pages in each partition. The deleted keys have over 600.
-                let max_pages = if history == WithHoles { 250 } else { 45 };
-                assert!(
-                    pages <= max_pages,
-                    "{history:?}, descending: {is_descending}, at {at}: {pages} pages"
-                );
+                // It reads the heads at the edges of a dozen partitions. The deleted keys have over 600 pages.
+                assert!(pages <= 100, "{history:?}, descending: {is_descending}, at {at}: {pages} pages");
             }
         }
+    }
+}
+
+/// The visits of tree pages count the searches, and each lookup.
+#[test]
+fn a_scan_over_many_short_gaps_makes_few_searches() {
+    for is_blind in [false, true] {
+        let mut store = open(SHAPE);
+        fill(&mut store);
+        sweep_all(&mut store);
+        store.set_blind_puts(is_blind);
+        change(&mut store, (0..KEYS).step_by(5).map(|number| (key(number), Some(1))));
+        sweep_all(&mut store);
+        change(&mut store, (0..KEYS).filter(|number| number % 20 != 0).map(|number| (key(number), None)));
+
+        let view = store.reader().view();
+        let range = KeyRange::between(b"0", Some(b"9"));
+        PAGE_VISITS.set(0);
+        assert_eq!(view.range(&range, 0).key_values().flatten().count(), KEYS as usize / 20);
+        let visits = PAGE_VISITS.get();
+        assert!(visits < 1000, "{visits} visits");
     }
 }
