@@ -45,6 +45,7 @@ mod tests {
     fn any_host_reaches_the_verifier() {
         for valid in ["infra0.example.com", "infra0.example.com.", "10.0.0.1", "::1"] {
             assert_eq!(server_name(valid), ServerName::try_from(valid).unwrap());
+            assert_eq!(host(&server_name(valid)), valid, "see rustls-pki-types in the workspace's manifest");
         }
         let longest = " ".repeat(114);
         for odd in ["a socket", "etcd.1", "a-.b", "10.0.0.1.", "a..", "", "61.encoded-host.invalid", &longest]
