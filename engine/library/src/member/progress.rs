@@ -28,6 +28,8 @@ pub(super) struct Progress {
     status: MaintenanceStatus,
     /// The requests that the running work serves.
     started_checkpoints: u64,
+    /// The generation of the file when the last checkpoint began.
+    started_generation: u64,
     started_shrinks: u64,
     started_defragmentations: u64,
     /// The compaction that [`MaintenanceStatus::compacted_revision`] reports next, if others follow it without a pause.
@@ -41,6 +43,7 @@ impl Progress {
             urgent_bytes: options.max_changed_bytes.map_or(usize::MAX, |bytes| bytes / 2),
             status,
             started_checkpoints: 0,
+            started_generation: 0,
             started_shrinks: 0,
             started_defragmentations: 0,
             awaited_compaction: -1,
@@ -129,6 +132,14 @@ impl Progress {
             // The requests of the failed checkpoint need another one.
             Some(WriteOutcome::NoSpace { .. }) => self.started_checkpoints = status.served_checkpoints,
             _ => {}
+        }
+        // A large write ends or replaces the running checkpoint between two steps, so no step reports it.
+        let generation = store.open_info().generation;
+        if generation > self.started_generation {
+            status.served_checkpoints = status.served_checkpoints.max(self.started_checkpoints);
+        }
+        if report.began_checkpoint {
+            self.started_generation = generation;
         }
         if report.began_checkpoint || is_checkpointed {
             self.started_checkpoints = requested;
