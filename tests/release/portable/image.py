@@ -24,7 +24,8 @@ from graven_harness.paths import REPOSITORY
 from graven_harness.processes import TIMEOUT, ProcessGroup, free_ports
 from graven_harness.size import skip
 
-MAX_COMPRESSED_BYTES = 50_000_000
+# The release build is tested, whose programs are less optimized than those of a published image.
+MAX_COMPRESSED_BYTES = 55_000_000
 PATIENT = ["--dial-timeout=60s", "--command-timeout=60s"]
 
 
