@@ -29,6 +29,8 @@ use crate::support::{self, Model, compress, metadata, open_in_two_passes};
 const REAL_ONE_IN: u64 = 4;
 /// Enough for each method on real files, with both kinds of maintenance.
 const QUICK_SEEDS: u64 = 40;
+/// With a planted bug, the log may repeat a write forever. After this many, the disk fails, and with it the seed.
+const MAX_FAILED_WRITES: usize = 10_000;
 
 /// The way in which a seed uses its log.
 #[derive(Clone, Copy, Debug)]
@@ -280,7 +282,16 @@ fn configure_disk(disk: &Disk, space: Space) {
         behavior.copy_on_write = space == Space::FullWithCopyOnWrite;
     });
     let is_thin = space == Space::ThinVolumeFull;
-    disk.set_hook(move |op| (is_thin && matches!(op, Op::WriteDurable { .. })).then_some(Fault::Full));
+    let mut failed_writes = 0;
+    disk.set_hook(move |op| {
+        let is_write = matches!(op, Op::WriteDurable { .. });
+        failed_writes += usize::from(is_write && space.fails_writes());
+        if failed_writes > MAX_FAILED_WRITES {
+            Some(Fault::Eio)
+        } else {
+            (is_thin && is_write).then_some(Fault::Full)
+        }
+    });
 }
 
 /// Only a full disk may make a call fail.
