@@ -135,7 +135,16 @@ impl Store {
     /// Call it before a change is accepted. If the reserve was deferred, the file grows now, or
     /// [`Store::room_on_full_disk`] shows that it cannot.
     pub fn restore_reserve(&mut self) -> Result<(), Error> {
+        if self.is_reserve_unknown() {
+            self.sweep.reserve_for_fold(&mut self.working)?;
+        }
         self.working.tree.restore_reserve()
+    }
+
+    /// Whether the reserve lacks its part for the sweep, because neither a change nor maintenance has followed the opening.
+    #[inline]
+    pub(super) fn is_reserve_unknown(&mut self) -> bool {
+        self.working.tree.is_reserve_deferred() && self.working.tree.reserve_mut().partition_bytes.is_none()
     }
 
     /// While the file cannot grow: the bytes that writes may add without using the reserve. Only a store with

@@ -76,6 +76,9 @@ impl Store {
     }
 
     fn defragment_quickly(&mut self) -> Result<(), Error> {
+        if self.is_reserve_unknown() {
+            return Ok(());
+        }
         self.working.tree.defer_reserve();
         if self.working.tree.defragment_begin_quick() {
             self.finish_defragmentation()?;

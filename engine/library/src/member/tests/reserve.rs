@@ -288,6 +288,24 @@ fn tiny_stores_and_long_keys_recover_also_after_closing() {
 }
 
 #[test]
+fn a_run_without_a_step_of_maintenance_keeps_the_reserve_for_the_sweep() {
+    let mut history = History::new(1, &[]);
+    let store = history.open_unswept();
+    (0..6).for_each(|_| history.put(&store, 1, 300_000, 0, false));
+    store.close().unwrap();
+    let closed_bytes = engine::File::len(&*history.file).unwrap();
+
+    let mut database = engine::Store::open(history.file.clone(), engine::Options::default()).unwrap();
+    database.reserve_for_any_key();
+    database.defer_reserve();
+    database.shrink_file().unwrap();
+    drop(database);
+    assert_eq!(engine::File::len(&*history.file).unwrap(), closed_bytes);
+    history.fill_disk(0);
+    history.recover(&history.open());
+}
+
+#[test]
 fn a_store_of_an_earlier_release_opens_on_a_full_disk_and_converts_when_deletions_have_made_room() {
     for (is_killed, lacks_reserve) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut history = History::new(1, &[]);
