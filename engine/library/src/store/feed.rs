@@ -78,7 +78,7 @@ impl Store {
                     format!("the feed {name:?} has another range; call Store::remove_feed to replace it");
                 return Err(Error::InvalidArgument { reason });
             }
-            match Watcher::new(&self.member.shared, range.clone(), Some(feed.position)) {
+            match Watcher::new(&self.member.shared, range.clone(), Some(feed.position), Some(name)) {
                 // A compaction is in flight, which either moves the feed or ends it.
                 Err(Error::Compacted { .. }) => self.sync()?,
                 watcher => return Ok(Feed { watcher: watcher?, claim }),

@@ -419,7 +419,7 @@ impl Store {
     /// Watches the changes of a range from now on.
     pub fn watch(&self, range: impl Into<KeyRange>) -> Result<Watcher> {
         self.member.check()?;
-        Watcher::new(&self.member.shared, range.into().validated()?.0, None)
+        Watcher::new(&self.member.shared, range.into().validated()?.0, None, None)
     }
 
     /// Watches the changes of a range after `revision`, beginning with those in the history. The revision must be valid
@@ -429,7 +429,7 @@ impl Store {
     /// the history meanwhile.
     pub fn watch_after(&self, range: impl Into<KeyRange>, revision: Revision) -> Result<Watcher> {
         check_revision(&self.member.shared, &self.newest()?, revision)?;
-        Watcher::new(&self.member.shared, range.into().validated()?.0, Some(revision))
+        Watcher::new(&self.member.shared, range.into().validated()?.0, Some(revision), None)
     }
 }
 

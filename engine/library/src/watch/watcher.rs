@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use base::thresholds::crossed;
 use bytes::Bytes;
+use state::feeds::Feed;
 
 use super::Event;
 use crate::hub::{Next, QueuedChange, Unread, WatchId};
@@ -54,6 +55,8 @@ pub struct Watcher {
     member: Arc<MemberState>,
     id: WatchId,
     range: engine::KeyRange,
+    /// The name of its feed, if it belongs to one.
+    feed: Option<String>,
     wants_previous: bool,
     /// The length of a keyspace's prefix, which the keys of the events do not have.
     hidden_bytes: usize,
@@ -78,6 +81,7 @@ impl Watcher {
         member: &Arc<MemberState>,
         range: engine::KeyRange,
         after: Option<Revision>,
+        feed: Option<&str>,
     ) -> Result<Watcher> {
         let hold = Hold::new(Arc::clone(member));
         hold.check_locked()?;
@@ -87,6 +91,7 @@ impl Watcher {
             member,
             id,
             range,
+            feed: feed.map(str::to_owned),
             wants_previous: false,
             hidden_bytes: 0,
             buffer: VecDeque::new(),
@@ -247,7 +252,7 @@ impl Watcher {
         // The program may store what it receives.
         let view = self.member.reader().view().verifying();
         if unread.first < view.contents().oldest_change() {
-            return Err(Error::Compacted { oldest: oldest_revision(&view) });
+            return self.follow_feed(&view);
         }
 
         let mut found = VecDeque::new();
@@ -284,6 +289,18 @@ impl Watcher {
         self.buffer = found;
         self.member.hub.advance(self.id, reached, self.first_buffered());
         Ok(())
+    }
+
+    /// For a watcher that a compaction has overtaken. That has moved its feed too, unless the feed has lost an event.
+    fn follow_feed(&self, view: &engine::View) -> Result<()> {
+        let stored = self.feed.as_deref().map(|name| Feed::get(view.contents(), name)).transpose();
+        match stored.map_err(|error| self.read_failed(error))?.flatten() {
+            Some(feed) if feed.position >= view.contents().oldest_change() => {
+                self.member.hub.advance(self.id, feed.position, None);
+                Ok(())
+            }
+            _ => Err(Error::Compacted { oldest: oldest_revision(view) }),
+        }
     }
 
     fn read_previous(&self, events: &mut [Event]) -> Result<()> {

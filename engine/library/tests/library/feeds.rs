@@ -78,6 +78,19 @@ fn a_feed_on_a_quiet_range_holds_nothing_and_misses_nothing() {
 }
 
 #[test]
+fn an_open_feed_survives_a_compaction_of_the_changes_that_it_has_yet_to_pass() {
+    let (_dir, store) = new_store(&small().retention(Retention::All).sync_writes(false));
+    drop(store.feed("orders", orders()).unwrap());
+    // An opening feed reads only the first few thousand.
+    (0..10_000).for_each(|_| _ = store.put("other", "").unwrap());
+    let last_other = store.revision().unwrap();
+    store.put("orders/1", "").unwrap();
+    let mut feed = store.feed("orders", orders()).unwrap();
+    store.compact(last_other).unwrap();
+    assert_eq!(keys(feed.recv()), ["orders/1"]);
+}
+
+#[test]
 fn a_watcher_holds_what_it_has_not_seen() {
     let (_dir, store) = new_store(&without_history());
     store.put("orders/1", "old").unwrap();
@@ -101,11 +114,13 @@ fn a_watcher_and_a_feed_end_beyond_their_limit() {
         new_store(&without_history().member_options(|member| member.max_held_bytes = 3 << 20));
     let mut watcher = store.watch(orders()).unwrap();
     drop(store.feed("mail", orders()).unwrap());
+    let mut open_feed = store.feed("print", orders()).unwrap();
     let order = store.put("orders/1", vec![0; 300_000]).unwrap();
     overwrite(&store, 2);
     assert!(store.oldest_revision().unwrap() < order);
     overwrite(&store, 3);
     assert!(matches!(watcher.recv(), Err(Error::Compacted { .. })));
+    assert!(matches!(open_feed.try_recv(), Err(Error::Compacted { .. })));
     assert!(matches!(store.feed("mail", orders()), Err(Error::Compacted { .. })));
     assert_eq!(store.stats().unwrap().feeds["mail"], None);
     assert!(store.revision().unwrap() - store.oldest_revision().unwrap() <= 11);

@@ -92,7 +92,7 @@ fn manual_clock(options: &mut Settings) -> impl Fn(u64) + use<> {
 
 /// It keeps the directory locked.
 fn watch(member: &Member) -> Watcher {
-    Watcher::new(&member.shared, engine::KeyRange::all(), None).unwrap()
+    Watcher::new(&member.shared, engine::KeyRange::all(), None, None).unwrap()
 }
 
 /// The revisions that a watcher can receive now.
