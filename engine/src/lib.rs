@@ -120,16 +120,14 @@ mod short_bytes;
 #[cfg(test)]
 mod tests;
 pub mod thresholds;
+mod work;
 
 #[cfg(test)]
 extern crate self as engine;
 
-#[cfg(feature = "testing")]
-pub use btree::add_repeated_bytes;
 pub use btree::{
     BucketReport, Defragment, ExpiryCause, FileGrowth, Finding, Holes, NotCached, Options, PinnedFile,
     Report, Room, ScrubCursor, ScrubProgress, ViewPriority, WarmUp, WriteSettings, Zeroing, ZeroingDone,
-    take_repeated_bytes,
 };
 pub use error::Error;
 pub use file::{File, OsFile};
@@ -156,6 +154,8 @@ pub use mvcc::{
 #[cfg(any(test, feature = "testing"))]
 pub use page_counts::{PageCounts, count_pages};
 pub use reader_locks::ReaderLocks;
+#[cfg(any(test, feature = "testing"))]
+pub use work::{Work, count_work};
 
 #[doc = include_str!("../DESIGN.md")]
 pub mod design {}

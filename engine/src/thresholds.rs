@@ -80,7 +80,9 @@ base::thresholds! {
     /// A partition gets its hash tables after one lookup for this many entries. Building them then takes about as long as
     /// those lookups have.
     BUILT_ENTRIES_PER_LOOKUP: usize = 32, shrunk = 4..=1024;
-    /// A longer run has no hash table.
+    /// The same for the table of ranges, after one range for this many entries.
+    LISTED_ENTRIES_PER_RANGE: usize = 128, shrunk = 16..=4096;
+    /// A longer run has no tables.
     MAX_TABLE_RUN_BYTES: usize = 16 << 20, shrunk = 8 << 10..=1 << 20;
     /// A count looks up the blind puts of a partition if it has this many keys for each. Otherwise it reads all its keys.
     KEYS_PER_BLIND_LOOKUP: usize = 16, shrunk = 1..=4;
@@ -115,8 +117,8 @@ base::thresholds! {
     /// zstd takes microseconds to decompress even a short frame. So it is for values that would otherwise stay plain, and
     /// for sequences of this length that are more than a quarter of their value.
     MIN_ZSTD_BYTES: usize = 2 << 10, shrunk = 64..=512;
-    /// This many decompressed records of a view have their own allocations, so a view that reads little reserves nothing.
-    UNSHARED_RECORDS: usize = 16, shrunk = 1..=4;
+    /// After this many searches for a dictionary, a view remembers where they are.
+    UNCACHED_DICTIONARY_LOOKUPS: usize = 16, shrunk = 1..=4;
     /// The most plain bytes in a job, plus one extent. A longer backlog is left to a rewrite.
     MAX_JOB_BYTES: usize = 4 << 20, shrunk = 16 << 10..=256 << 10;
     /// A thread gets at least this many extents of a job, which take much longer than its start.

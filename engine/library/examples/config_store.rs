@@ -32,7 +32,7 @@ pub(crate) fn run(dir: &Path, out: &mut impl Write) -> Result<(), Box<dyn Error>
     let mut settings = BTreeMap::new();
     for entry in view.prefix(PREFIX) {
         let entry = entry?;
-        settings.insert(text(entry.key), text(entry.value));
+        settings.insert(text(entry.key), text(&entry.value));
     }
     writeln!(out, "revision {}: {settings:?}", view.revision())?;
     drop(view);

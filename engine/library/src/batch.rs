@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::operation::{NO_END, Operation, Operations};
-use crate::read_ring::{self, Read};
 use crate::type_record::TypeRecords;
 use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, reserved};
 
@@ -51,8 +50,6 @@ pub struct Batch {
     pub(crate) has_unbounded_delete: bool,
     /// Whether a bound of a deleted range has a NaN.
     pub(crate) has_nan: bool,
-    /// The earlier reads of the threads that have filled it, which its write verifies.
-    pub(crate) reads: Vec<Read>,
     /// The directory of each store whose keyspaces it uses, and the name of one of those.
     stores: Vec<(PathBuf, String)>,
     /// Whether the program has put or deleted a reserved key.
@@ -178,7 +175,6 @@ impl Batch {
         // Otherwise the write will be rejected by these counts, so the operation need not take memory.
         if self.bytes <= MAX_WRITE_BYTES && self.operations <= MAX_BATCH_OPERATIONS {
             self.list.push(operation);
-            read_ring::take_older(&mut self.reads);
         }
         self
     }

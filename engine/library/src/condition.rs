@@ -99,13 +99,6 @@ impl Condition {
         }
     }
 
-    /// The key, if the program must have read it to know the operand.
-    pub(crate) fn read_key(&self) -> Option<&[u8]> {
-        let is_of_a_read =
-            matches!(self.0.target_union, Some(TargetUnion::ModRevision(1..) | TargetUnion::Version(1..)));
-        (is_of_a_read && self.0.range_end.is_empty()).then_some(&self.0.key)
-    }
-
     /// Whether a bound of its range has a NaN. Such a condition compares nothing, and fails the write.
     pub(crate) fn has_nan(&self) -> bool {
         self.0.target_union.is_none()

@@ -1,5 +1,6 @@
 //! A key with its value and metadata.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use api::mvccpb::KeyValue;
@@ -7,14 +8,14 @@ use engine::KeyValueRef;
 
 use crate::{LeaseId, Revision};
 
-/// A key with its value and metadata, borrowed from a [`View`](crate::View) or an [`Event`](crate::Event).
+/// A key with its value and metadata, borrowed from an [`Event`](crate::Event). A view returns a [`ViewEntry`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Entry<'a> {
+pub struct Entry<'a, V = &'a [u8]> {
     /// The key.
     pub key: &'a [u8],
     /// The value.
-    pub value: &'a [u8],
+    pub value: V,
     /// The revision at which the key was created. A put after a deletion creates it again.
     pub create_revision: Revision,
     /// The revision of the key's last put.
@@ -25,24 +26,29 @@ pub struct Entry<'a> {
     pub lease: Option<LeaseId>,
 }
 
-impl<'a> Entry<'a> {
+/// An [`Entry`] that is borrowed from a [`View`](crate::View). It owns its value if that is stored compressed.
+pub type ViewEntry<'a> = Entry<'a, Cow<'a, [u8]>>;
+
+impl<'a> ViewEntry<'a> {
     #[inline]
-    pub(crate) fn from_stored(stored: KeyValueRef<'a>) -> Entry<'a> {
+    pub(crate) fn from_stored(stored: KeyValueRef<'a>) -> ViewEntry<'a> {
         Entry { value: stored.value, ..Entry::without_value(stored.key, stored.head) }
     }
 
     #[inline]
-    pub(crate) fn without_value(key: &'a [u8], head: engine::Head) -> Entry<'a> {
+    pub(crate) fn without_value(key: &'a [u8], head: engine::Head) -> ViewEntry<'a> {
         Entry {
             key,
-            value: &[],
+            value: Cow::Borrowed(&[]),
             create_revision: head.create,
             mod_revision: head.modified,
             version: head.version,
             lease: LeaseId::new(head.lease),
         }
     }
+}
 
+impl<'a> Entry<'a> {
     pub(crate) fn from_record(record: &'a KeyValue) -> Entry<'a> {
         Entry {
             key: &record.key,
@@ -55,11 +61,11 @@ impl<'a> Entry<'a> {
     }
 }
 
-impl fmt::Debug for Entry<'_> {
+impl<V: AsRef<[u8]>> fmt::Debug for Entry<'_, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Entry")
             .field("key", &format_args!("b\"{}\"", self.key.escape_ascii()))
-            .field("value", &format_args!("b\"{}\"", self.value.escape_ascii()))
+            .field("value", &format_args!("b\"{}\"", self.value.as_ref().escape_ascii()))
             .field("create_revision", &self.create_revision)
             .field("mod_revision", &self.mod_revision)
             .field("version", &self.version)

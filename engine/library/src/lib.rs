@@ -38,8 +38,8 @@ mod limits;
 mod member;
 mod operation;
 mod options;
-mod read_ring;
 mod reserved;
+mod seek;
 #[cfg(feature = "server")]
 mod server;
 mod store;
@@ -52,7 +52,7 @@ mod watch;
 pub use self::server::{Server, ServerError};
 pub use batch::Batch;
 pub use condition::Condition;
-pub use entry::Entry;
+pub use entry::{Entry, ViewEntry};
 pub use error::{Error, Result};
 pub use key_range::KeyRange;
 pub use lease::LeaseId;

@@ -155,16 +155,12 @@ base::thresholds! {
 
     // Views.
 
-    /// The entries that an iterator copies together. They count as one recent read.
-    MAX_COPIED_ENTRIES: usize = crate::read_ring::KEYS_PER_READ, shrunk = 3..=8;
+    /// The entries that an iterator copies together.
+    MAX_COPIED_ENTRIES: usize = 256, shrunk = 3..=8;
     /// The same for their bytes. Only a single entry may be longer.
     MAX_COPIED_BYTES: usize = 256 << 10, shrunk = 1..=256;
     /// A second copy of a longer value would cost an iterator more than it saves.
     MAX_SHORT_VALUE_BYTES: usize = 1024, shrunk = 0..=1;
-    /// A read with longer bounds is verified at once, so that a thread keeps at most 1 MiB for its recent reads.
-    MAX_NOTED_BOUNDS_BYTES: usize = 16 << 10, shrunk = 256..=2048;
-    /// A write verifies its thread's newest reads until their values have this size, which takes about a millisecond.
-    MAX_VERIFIED_BYTES: usize = 16 << 20, shrunk = 1..=1024;
 }
 
 const _: () = assert!(MAX_CLEARED_KEYS.real() <= MAX_QUEUED_CHANGES.real() as u64);

@@ -200,8 +200,15 @@ impl<'a> Walk<'a> {
 
     fn bucket(&mut self, bucket: Bucket, root: Root) -> BucketReport {
         let pager = self.pager;
-        let view =
-            BucketView { pager, bucket, root, epoch: 0, trust: Trust::Unexpired, context: pager.context() };
+        let view = BucketView {
+            pager,
+            bucket,
+            root,
+            epoch: 0,
+            trust: Trust::Unexpired,
+            context: pager.context(),
+            span_tables: None,
+        };
         let mut report = BucketReport::default();
         if let Some(reference) = root.page {
             self.subtree(&view, reference, root.level, KeyBounds::default(), &mut report);

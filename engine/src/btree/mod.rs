@@ -41,9 +41,6 @@ pub(crate) use checkpoint::{Checkpoint, CheckpointDone};
 pub(crate) use page::{Page, SpanRef, Value};
 pub(crate) use pager::Pager;
 pub(crate) use pager::read::{PageChecksum, VALUE_OFFSET, page_checksums};
-#[cfg(feature = "testing")]
-pub use pager::verify::add_repeated_bytes;
-pub use pager::verify::take_repeated_bytes;
 pub use pinned_file::PinnedFile;
 pub use scrub::{ScrubCursor, ScrubProgress};
 pub(crate) use search::cached_positions::{CachedPositions, MissingLeaves};

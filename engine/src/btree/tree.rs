@@ -156,6 +156,7 @@ impl Tree {
             epoch: self.pages.epoch(),
             trust: self.pager.fresh_trust(),
             context: self.pager.context(),
+            span_tables: None,
         }
     }
 

@@ -8,7 +8,7 @@ use super::checkpoint::meta::Meta;
 use super::page::{Root, Roots};
 use super::pager::Pager;
 use super::search::read::{ReadTxn, View};
-use super::search::span_table::SpanTables;
+use super::search::span_table::ViewSpanTables;
 use super::tail::OpenValue;
 use super::view_expiry::ViewExpiry;
 use super::{Tree, UserMeta};
@@ -35,7 +35,7 @@ impl WorkingState {
             roots: self.roots,
             meta: self.meta,
             open: None,
-            span_tables: SpanTables::default(),
+            span_tables: ViewSpanTables::default(),
             expiry: ViewExpiry::default(),
         })
     }

@@ -88,7 +88,7 @@ impl Tree {
 
         let leaf = self.make_leaf_private(bucket, leaf)?;
         if let Some(span) = found.ok().and_then(|index| self.arena_page(leaf).span(index)) {
-            self.retire_span(span)?;
+            self.retire_span(bucket, span)?;
         }
         // The counts come before a split, which consumes the path.
         self.add_to_counts(bucket, count_change);
@@ -131,7 +131,7 @@ impl Tree {
 
     /// Removes `key`. Returns whether it existed.
     pub(crate) fn delete(&mut self, bucket: Bucket, key: &[u8]) -> Result<bool, Error> {
-        self.delete_with(bucket, key, Tree::retire_span)
+        self.delete_with(bucket, key, |tree, span| tree.retire_span(bucket, span))
     }
 
     /// Like [`Tree::delete`]. If the value is large, `retire` must retire its span.
@@ -183,7 +183,7 @@ impl Tree {
         for &index in indexes.iter().rev() {
             count_change -= self.arena_page(leaf).weight(index).count();
             if let Some(span) = self.arena_page(leaf).span(index) {
-                self.retire_span(span)?;
+                self.retire_span(bucket, span)?;
             }
             edit::remove(self.pages.leaf_mut(leaf), index);
         }
@@ -222,13 +222,13 @@ impl Tree {
     }
 
     /// Retires a span that the working state no longer refers to.
-    pub(super) fn retire_span(&mut self, span: SpanRef) -> Result<(), Error> {
+    pub(super) fn retire_span(&mut self, bucket: Bucket, span: SpanRef) -> Result<(), Error> {
         match span {
             SpanRef::Arena(span) => self.pages.retire_slots(span.slots()),
             SpanRef::File(span) => {
                 let generation = self.pager.span_generation(span)?;
                 self.pages.retire_file_pages(span.range(), generation);
-                self.pages.views.newest().span_tables.retire(span);
+                self.pages.views.newest().span_tables.retire(bucket, span);
             }
         }
         Ok(())

@@ -47,7 +47,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// Folds without a reader begin after such a pause. To limit the wear, only one pause in the interval has them.
 const FOLD_AFTER: Duration = Duration::from_secs(10);
 const IDLE_FOLD_INTERVAL: Duration = Duration::from_secs(6 * 3600);
-/// Without writes, a fold may cost this many times what it saves the readers so far.
+/// Without writes, a fold within the memory may cost this many times what it saves the readers so far.
 const IDLE_FOLD_FACTOR: u64 = 8;
 
 pub(super) struct SweepSchedule {
@@ -68,7 +68,9 @@ pub(super) struct SweepSchedule {
     /// As of the last step.
     appended_bytes: u64,
     last_write: Instant,
-    /// The last write, or read of a partition with deltas.
+    /// As of the last step.
+    reads: u64,
+    /// The last write or read.
     last_use: Instant,
     observed_at: Instant,
     last_idle_fold: Option<Instant>,
@@ -89,6 +91,7 @@ impl SweepSchedule {
             is_lending: false,
             appended_bytes: 0,
             last_write: now,
+            reads: 0,
             last_use: now,
             observed_at: now,
             last_idle_fold: None,
@@ -137,10 +140,12 @@ impl SweepSchedule {
         };
         self.lead_bytes = (self.lead_bytes + factor * new_bytes).min(self.debt_bytes);
 
-        let read_bytes =
-            store.working.take_delta_read_bytes() * if self.is_idle { IDLE_FOLD_FACTOR } else { 1 };
+        // Beyond the memory, a fold takes the device from the readers.
+        let factor = if self.is_idle && !store.base_exceeds_memory() { IDLE_FOLD_FACTOR } else { 1 };
+        let read_bytes = store.working.take_delta_read_bytes() * factor;
         self.fold_bytes = if store.has_deltas()? { self.fold_bytes.saturating_add(read_bytes) } else { 0 };
-        if new_bytes > 0 || read_bytes > 0 {
+        let reads = store.working.tree.pager().read_count.get();
+        if std::mem::replace(&mut self.reads, reads) < reads || new_bytes > 0 {
             self.last_use = now;
         }
         Ok(())

@@ -218,7 +218,7 @@ impl<'s> Write<'s> {
     /// Deletes a key; false when it does not exist.
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
         // A long key that does not exist must not get a label.
-        if is_long(key) && self.store.contents().get_for_value(key, 0)?.is_none() {
+        if is_long(key) && self.store.contents().get_without_numbers(key, 0)?.is_none() {
             return Ok(false);
         }
         let tree_key = self.tree_key(key)?;

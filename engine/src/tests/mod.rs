@@ -19,7 +19,7 @@ pub(crate) use costs::{on_copy, on_descent};
 use harness::fake_disk::DiskFile;
 pub(crate) use range_costs::on_prefetched_record;
 pub(crate) use read_ahead::on_first_verification;
-pub(crate) use schedules::{PAGE_VISITS, on_page_visit};
+pub(crate) use schedules::on_page_visit;
 
 use crate::{File, Map};
 

@@ -31,7 +31,7 @@ fn a_range_fetches_little_more_than_its_caller_takes() {
         let range = view.range(&KeyRange::all(), 0);
         let range = if is_descending { range.descending() } else { range };
         for (taken, found) in (1..=10_000).zip(range.key_values()) {
-            assert_eq!(found.unwrap().value, b"value");
+            assert_eq!(&*found.unwrap().value, b"value");
             let max_fetched = match taken {
                 1 | 10 => taken,
                 ..100 => 2 * taken + 2,

@@ -25,14 +25,8 @@ thread_local! {
     static EXPLORED: Cell<bool> = const { Cell::new(false) };
 }
 
-thread_local! {
-    /// How often this thread has visited a leaf or a branch.
-    pub(crate) static PAGE_VISITS: Cell<u64> = const { Cell::new(0) };
-}
-
 /// Called on every page visit. Under a simulated schedule, another thread may run now.
 pub(crate) fn on_page_visit() {
-    PAGE_VISITS.set(PAGE_VISITS.get() + 1);
     if EXPLORED.get() {
         thread::yield_now();
     }

@@ -11,6 +11,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::memory_file;
 use crate::maintenance::Defragmentation;
+use crate::schema;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -61,14 +62,16 @@ fn defragment(store: &mut Store) {
 
 fn assert_contents(view: &View, model: &Model) {
     let found = view.range(&KeyRange::all(), 0).key_values().map(Result::unwrap);
-    assert!(found.map(|found| (found.key, found.value)).eq(model.iter().map(|(k, v)| (&k[..], &v[..]))));
+    assert!(
+        found.map(|found| (found.key, found.value)).eq(model.iter().map(|(k, v)| (&k[..], v[..].into())))
+    );
     for (key, value) in model {
-        assert!(view.get_key_value(key, 0).unwrap().unwrap().value == value, "{key:?}");
+        assert!(view.get_key_value(key, 0).unwrap().unwrap().value == *value, "{key:?}");
     }
 }
 
 fn has_table(view: &View) -> bool {
-    view.txn().span_table().is_some()
+    view.txn().bucket(schema::REVISIONS).span_table().is_some()
 }
 
 #[test]
@@ -115,7 +118,12 @@ fn a_table_stays_in_use_without_a_few_retired_runs() {
     // The sweep frees the first extents, and the later puts reuse their pages.
     let is_listed = |store: &Store, main: i64| {
         let view = store.reader().view();
-        view.txn().span_table().unwrap().floor(Revision::new(main, 0).to_number()).is_some()
+        view.txn()
+            .bucket(schema::REVISIONS)
+            .span_table()
+            .unwrap()
+            .floor(Revision::new(main, 0).to_number())
+            .is_some()
     };
     assert!(is_listed(&store, 2));
     store.compact(100).unwrap();
@@ -124,6 +132,33 @@ fn a_table_stays_in_use_without_a_few_retired_runs() {
     let changed = put_each(&mut store, &mut (2000..2200), 3);
     assert!(!is_listed(&store, 2) && is_listed(&store, 1000));
     assert_contents(&store.reader().view(), &changed);
+}
+
+#[test]
+fn the_table_of_the_runs_follows_their_moves() {
+    let mut store = open();
+    let mut model = Model::new();
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    let has_table = |view: &View| view.txn().bucket(schema::RUNS).span_table().is_some();
+    put(&mut store, &mut model, 1500, 6000, &mut rng);
+    checkpoint(&mut store);
+    compact(&mut store);
+    checkpoint(&mut store);
+    assert_contents(&store.reader().view(), &model);
+    put(&mut store, &mut model, 1500, 1, &mut rng);
+    assert!(has_table(&store.reader().view()));
+
+    // The runs lie behind the freed extents, so they move to the front. Later puts take their pages.
+    let file_bytes = store.sizes().file_bytes;
+    defragment(&mut store);
+    assert!(store.sizes().file_bytes < file_bytes / 2);
+    put(&mut store, &mut Model::new(), 1, 8000, &mut rng);
+    checkpoint(&mut store);
+    let view = store.reader().view();
+    for (key, value) in model.iter().filter(|(key, _)| **key != [0; 4]) {
+        assert!(view.get_key_value(key, 0).unwrap().unwrap().value == *value, "{key:?}");
+    }
+    assert!(has_table(&view));
 }
 
 #[test]

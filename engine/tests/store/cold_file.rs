@@ -167,7 +167,7 @@ fn get_many_returns_the_values_in_the_order_of_its_keys() {
         let view = database.open_uncached(set_up).reader().view();
         let found = view.contents().get_many(&keys, 0).unwrap();
         assert_eq!(
-            Vec::from_iter(found.iter().map(|found| found.map(|found| found.value.to_vec()))),
+            Vec::from_iter(found.iter().map(|found| found.as_ref().map(|found| found.value.to_vec()))),
             expected
         );
         assert!(view.device_reads().0 > 0);

@@ -108,7 +108,7 @@ fn find_object(view: &View, prefix: &[u8]) -> Result<Option<Object>, Error> {
             let slash = item.key[prefix.len()..].iter().position(|byte| *byte == b'/');
             single_keys += usize::from(slash.is_none());
             if (slash.is_some() || single_keys <= MAX_SINGLE_VALUES)
-                && let Some(object) = object_of(item.key, item.read_key_value(&mut Vec::new())?.value)
+                && let Some(object) = object_of(item.key, &item.read_key_value(&mut Vec::new())?.value)
             {
                 return Ok(Some(object));
             }

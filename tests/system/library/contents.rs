@@ -42,9 +42,9 @@ impl Contents {
 }
 
 pub(crate) fn key_values(view: &View) -> Result<Vec<KeyValue>> {
-    let key_value = |entry: graven::Entry<'_>| KeyValue {
+    let key_value = |entry: graven::ViewEntry<'_>| KeyValue {
         key: Bytes::copy_from_slice(entry.key),
-        value: Bytes::copy_from_slice(entry.value),
+        value: Bytes::copy_from_slice(&entry.value),
         create_revision: entry.create_revision,
         mod_revision: entry.mod_revision,
         version: entry.version,

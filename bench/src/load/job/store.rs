@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::ops::{Bound, ControlFlow};
 
-use graven::{Batch, Entry, KeyRange};
+use graven::{Batch, KeyRange, ViewEntry};
 use rand_chacha::ChaCha8Rng;
 
 use super::{Found, Job, Operation, Scan, Source};
@@ -64,16 +64,16 @@ impl Store for graven::Store {
         let view = self.view().map_err(failed)?;
         if let [key] = keys {
             GETS.set((GETS.get() + 1) % GETS_PER_ENTRY);
-            visit(if GETS.get() == 0 {
-                view.entry(key).map_err(failed)?.map(found)
+            if GETS.get() == 0 {
+                visit(view.entry(key).map_err(failed)?.as_ref().map(found));
             } else {
                 let revision = Some(view.revision());
-                view.get(key).map_err(failed)?.map(|value| Found { key, value, revision })
-            });
+                visit(view.get(key).map_err(failed)?.as_deref().map(|value| Found { key, value, revision }));
+            }
             return Ok(());
         }
         for (key, value) in keys.iter().zip(view.get_many(keys).map_err(failed)?) {
-            visit(value.map(|value| Found { key, value, revision: None }));
+            visit(value.as_deref().map(|value| Found { key, value, revision: None }));
         }
         Ok(())
     }
@@ -87,7 +87,7 @@ impl Store for graven::Store {
     ) -> Result<()> {
         let range = KeyRange::from((Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded)));
         let scanned = self.view().map_err(failed)?.scan(range, |entry| {
-            visit(found(entry));
+            visit(found(&entry));
             limit -= 1;
             if limit == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
@@ -103,8 +103,8 @@ impl Store for graven::Store {
     }
 }
 
-fn found(entry: Entry<'_>) -> Found<'_> {
-    Found { key: entry.key, value: entry.value, revision: Some(entry.mod_revision) }
+fn found<'e>(entry: &'e ViewEntry<'_>) -> Found<'e> {
+    Found { key: entry.key, value: &entry.value, revision: Some(entry.mod_revision) }
 }
 
 pub(crate) fn failed(error: graven::Error) -> Error {

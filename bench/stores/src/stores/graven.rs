@@ -102,7 +102,7 @@ impl Store for Graven {
     fn get(&self, keys: &[Vec<u8>]) -> Result<Checksum> {
         let (view, mut checksum) = (self.0.view()?, Checksum::default());
         for key in keys {
-            checksum.add(key, view.get(key)?.context("a key is missing")?);
+            checksum.add(key, &view.get(key)?.context("a key is missing")?);
         }
         Ok(checksum)
     }
@@ -112,7 +112,7 @@ impl Store for Graven {
         for start in starts {
             for entry in view.range(&start[..]..).take(length) {
                 let entry = entry?;
-                checksum.add(entry.key, entry.value);
+                checksum.add(entry.key, &entry.value);
             }
         }
         Ok(checksum)

@@ -76,7 +76,8 @@ impl Member {
     /// The time until the deadline, rounded down to milliseconds.
     pub(crate) fn time_left(&self, id: i64) -> Result<Duration, Error> {
         let (view, now) = self.deadlines.view_at_now(&self.shared.reader);
-        let lease = StoredLease::read(view.contents(), id).map_err(|error| self.read_failed(error))?;
+        let lease =
+            StoredLease::read(view.contents().verifying(), id).map_err(|error| self.read_failed(error))?;
         let deadline = lease.and_then(|lease| now.deadline_of(&lease)).ok_or(Error::LeaseNotFound)?;
         Ok(Duration::from_millis(deadline.saturating_sub(now.micros) / 1000))
     }

@@ -73,7 +73,7 @@ pub(crate) use exclusive_handle::Exclusive;
 pub(crate) use handle::Member;
 pub(crate) use hold::Hold;
 pub(crate) use leases::Expired;
-pub(crate) use member_state::{MaintenanceStatus, MemberState, now_millis};
+pub(crate) use member_state::{MaintenanceStatus, MemberState};
 pub use offline::{erase_log, read_to_end};
 pub(crate) use open::open;
 pub(crate) use parker::Parker;

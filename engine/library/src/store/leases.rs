@@ -124,7 +124,7 @@ impl Store {
     /// The keys that are attached to a lease, in order.
     pub fn lease_keys(&self, lease: LeaseId) -> Result<Vec<Vec<u8>>> {
         let view = self.view_with(lease)?;
-        let keys = view.stored().lease_keys(lease.get()).map_err(|error| view.read_failed(error))?;
+        let keys = view.contents().lease_keys(lease.get()).map_err(|error| view.read_failed(error))?;
         Ok(keys.into_iter().map(Vec::from).collect())
     }
 

@@ -20,7 +20,6 @@ use crate::member::check_size;
 use crate::operation::Operation;
 use crate::thresholds::{LARGE_PUT_BYTES, LOAD_BATCH_BYTES, MAX_SORTED_BYTES, SCATTERED_DIVISOR};
 use crate::type_record::{TypeRecord, TypeRecords};
-use crate::view::recent_reads;
 use crate::{Batch, Error, LeaseId, MAX_BATCH_OPERATIONS, Result, Revision, reserved};
 
 /// The cost of a write does not count these copies of its request: the buffer, the batch, the entry and the log's buffer.
@@ -167,7 +166,6 @@ impl Loader {
 
     /// For a key of a table, `table` is its record.
     pub(super) fn add(&mut self, put: Fields<'_>, table: Option<&Arc<TypeRecord>>) -> Result<()> {
-        recent_reads::verify_older(&self.store.member.shared)?;
         self.with_load(|load, store| load.add(store, put, table))
     }
 

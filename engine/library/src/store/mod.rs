@@ -12,6 +12,7 @@ mod stats;
 pub(crate) mod table;
 mod transaction;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -22,9 +23,7 @@ use state::data_dir::Ownership;
 use crate::file_modes::FileModes;
 use crate::member::{self, Member, Request, Response, oldest_revision};
 use crate::operation::Operation;
-use crate::read_ring::Returned;
 use crate::type_record::{TableCheck, TypeRecord};
-use crate::view::recent_reads::{self, Notes};
 use crate::view::{check_not_lost, check_revision};
 use crate::{
     Batch, Condition, Error, KeyRange, Keys, Options, OwnedIter, Result, Revision, View, Watcher,
@@ -139,24 +138,21 @@ impl Store {
         member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
         self.check_view(&view, table)?;
-        Notes { member: &member.shared, revision: view.revision() }.key(key, Returned::Values);
         let failed = |error| member.read_failed(error);
-        let Some(item) = recent_reads::contents(&view).get_for_value(key, 0).map_err(failed)? else {
+        let Some(item) = view.contents().verifying_again().get_for_value(key, 0).map_err(failed)? else {
             return Ok(None);
         };
         if item.head.lease != 0 && may_have_expired() {
             return self.get_unless_expired(key, table);
         }
-        let mut buffer = Vec::new();
-        let stored = item.read_key_value(&mut buffer).map_err(failed)?;
-        Ok(Some(stored.value.to_vec()))
+        Ok(Some(item.key_value().map_err(failed)?.value.into_owned()))
     }
 
     #[inline(never)]
     fn get_unless_expired(&self, key: &[u8], table: Option<&TypeRecord>) -> Result<Option<Vec<u8>>> {
         let view = self.view()?;
         self.check_view(view.stored(), table)?;
-        Ok(view.get(key)?.map(<[u8]>::to_vec))
+        Ok(view.get(key)?.map(Cow::into_owned))
     }
 
     /// Call it before reading the newest view.
@@ -178,9 +174,10 @@ impl Store {
         member.check()?;
         let (view, may_have_expired) = member.view_with_deadline_check();
         self.check_view(&view, table)?;
-        Notes { member: &member.shared, revision: view.revision() }.key(key, Returned::Keys);
-        match recent_reads::contents(&view)
-            .get_for_value(key, 0)
+        match view
+            .contents()
+            .verifying_again()
+            .get_without_numbers(key, 0)
             .map_err(|error| member.read_failed(error))?
         {
             Some(item) if item.head.lease != 0 && may_have_expired() => self.view()?.contains(key),
@@ -340,7 +337,6 @@ impl Store {
         if revisions.peek().is_some() {
             check_not_lost(&self.member.shared, &self.newest()?, revisions)?;
         }
-        recent_reads::verify_for_write(&self.member.shared, &batch.reads, conditions.as_ref())?;
         if batch.records.is_empty() {
             self.write_batch(conditions.as_ref(), batch, Vec::new())
         } else {

@@ -98,7 +98,7 @@ impl Stats {
             self.feeds.insert(name, (feed.position >= oldest_revision(view)).then_some(feed.position));
         }
 
-        let contents = view.contents();
+        let contents = view.contents().verifying_again();
         // The total is the sum of the tables, and of the keys between them.
         let mut rest = KeyRange::all();
         for prefix in table_prefixes(contents)? {

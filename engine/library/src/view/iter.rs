@@ -5,17 +5,43 @@ use std::iter::FusedIterator;
 
 use engine::KeyValues;
 
-use super::owned_iter::Side;
 use crate::key_range::nan_error;
-use crate::read_ring::{Returned, Ticket};
-use crate::{Entry, Error, KeyRange, Result, View, reserved};
+use crate::seek::{Restart, part_of, seek_methods};
+use crate::{Entry, Error, KeyRange, Result, View, ViewEntry, reserved};
 
 /// The entries of a range in ascending order, or in descending order after `rev()`. It ends after an error.
 ///
 /// The entries borrow from the [`View`], so they outlive the iterator.
+///
+/// # Seeking
+///
+/// Each iterator over keys can move to another key of its range. This finds the documents that have two words:
+///
+/// ```
+/// # let store = graven::Store::temporary()?;
+/// let (red, round) = (store.keyspace("red")?, store.keyspace("round")?);
+/// for (word, document) in [(&red, "apple"), (&red, "brick"), (&round, "apple"), (&round, "ball")] {
+///     word.put(document, "")?;
+/// }
+/// let view = store.view()?;
+/// let mut others = view.keyspace(&round).range(..);
+/// let mut both = Vec::new();
+/// for entry in view.keyspace(&red).range(..) {
+///     let document = entry?.key;
+///     others.seek(document);
+///     if others.next().transpose()?.is_some_and(|other| other.key == document) {
+///         both.push(document);
+///     }
+/// }
+/// assert_eq!(both, [b"apple"]);
+/// # Ok::<(), graven::Error>(())
+/// ```
 #[must_use = "iterators are lazy"]
 pub struct Iter<'a> {
     view: &'a View,
+    /// `None` if it was made with an error.
+    whole: Option<engine::KeyRange>,
+    /// The part of it that the last seek has left.
     range: engine::KeyRange,
     front: End<'a>,
     back: End<'a>,
@@ -32,7 +58,6 @@ struct End<'a> {
     scan: Option<KeyValues<'a>>,
     /// The key returned last. Empty before the first, which no key is.
     last_key: &'a [u8],
-    ticket: Ticket,
 }
 
 impl<'a> Iter<'a> {
@@ -40,6 +65,7 @@ impl<'a> Iter<'a> {
         let failure = range.has_nan().then(nan_error);
         Iter {
             view,
+            whole: failure.is_none().then(|| range.0.clone()),
             range: range.0,
             front: End::default(),
             back: End::default(),
@@ -53,12 +79,14 @@ impl<'a> Iter<'a> {
     pub(crate) fn without_prefix(self, hidden_bytes: Result<usize>) -> Iter<'a> {
         match hidden_bytes {
             Ok(hidden_bytes) => Iter { hidden_bytes, ..self },
-            Err(error) => Iter { is_finished: true, failure: Some(error), ..self },
+            Err(error) => Iter { whole: None, is_finished: true, failure: Some(error), ..self },
         }
     }
 
+    seek_methods!();
+
     #[inline]
-    fn step<const BACKWARD: bool>(&mut self) -> Option<Result<Entry<'a>>> {
+    fn step<const BACKWARD: bool>(&mut self) -> Option<Result<ViewEntry<'a>>> {
         if self.is_finished {
             return self.failure.take().map(Err);
         }
@@ -69,19 +97,13 @@ impl<'a> Iter<'a> {
 
         let other_last_key = if BACKWARD { self.front.last_key } else { self.back.last_key };
         let end = if BACKWARD { &mut self.back } else { &mut self.front };
-        let side = if BACKWARD { Side::Back } else { Side::Front };
         let scan = end.scan.get_or_insert_with(|| {
-            end.ticket = self.view.note_range(&self.range, Returned::Values, side, 0);
             let range = self.view.contents().range(&self.range, self.view.revision());
             let range = if BACKWARD { range.descending() } else { range };
             range.key_values()
         });
         let found = loop {
-            let next = scan.next();
-            if let Some(Ok(stored)) = &next {
-                self.view.note_next_key(&mut end.ticket, &self.range, side, stored.key);
-            }
-            match next {
+            match scan.next() {
                 Some(Ok(stored)) if reserved::contains(stored.key) => {}
                 Some(Ok(stored)) if stored.head.lease != 0 => match self.view.hides(stored.head.lease) {
                     Ok(true) => {}
@@ -110,8 +132,19 @@ impl<'a> Iter<'a> {
     }
 }
 
+impl Restart for Iter<'_> {
+    fn restart(&mut self, part: KeyRange) {
+        let Some(whole) = &self.whole else { return };
+        self.view.member().expire_verifications();
+        self.failure = part.has_nan().then(nan_error);
+        self.is_finished = self.failure.is_some();
+        self.range = part_of(whole, self.hidden_bytes, part);
+        (self.front, self.back) = Default::default();
+    }
+}
+
 impl<'a> Iterator for Iter<'a> {
-    type Item = Result<Entry<'a>>;
+    type Item = Result<ViewEntry<'a>>;
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {

@@ -2,20 +2,17 @@
 
 pub(crate) mod iter;
 pub(crate) mod owned_iter;
-pub(crate) mod recent_reads;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use engine::{Contents, Item, KeyValueRef};
+use engine::{Contents, KeyValueRef};
 use state::lost_revisions::LostRevisions;
 
 use crate::member::{Expired, Hold, MemberState, oldest_revision};
-use crate::read_ring::{Returned, Ticket};
-use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, reserved};
-use owned_iter::Side;
-use recent_reads::Notes;
+use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, ViewEntry, reserved};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
 ///
@@ -26,8 +23,8 @@ use recent_reads::Notes;
 /// A view of the current state lacks the keys that had expired when it was made, even if their deletion has no revision
 /// yet. It keeps those that expire later.
 ///
-/// A value that is stored compressed is decompressed once, and the view keeps that copy until it is dropped. A clone
-/// starts without these copies. [`View::scan`] and all calls that return copies keep none.
+/// A value is a [`Cow`]: one that is stored compressed is decompressed for each read, and is owned by the result. So a
+/// view keeps nothing of what it has returned.
 ///
 /// ```
 /// # let dir = tempfile::tempdir()?;
@@ -68,35 +65,12 @@ impl View {
         View { view: self.view.verifying(), ..self }
     }
 
-    /// For one read or scan whose result the program gets.
+    /// For one read or scan whose result the program gets. It fails instead of returning corrupt bytes, so no write rests
+    /// on them, whichever thread or store makes it.
     #[inline]
-    fn contents(&self) -> Contents<'_> {
-        recent_reads::contents(&self.view)
-    }
-
-    /// `None` in a transaction, whose reads are always verified at once.
-    #[inline]
-    fn notes(&self) -> Option<Notes<'_>> {
-        (!self.view.is_verifying()).then(|| Notes { member: &self.member, revision: self.revision })
-    }
-
-    #[inline]
-    fn note_key(&self, key: &[u8], returned: Returned) {
-        if let Some(notes) = self.notes() {
-            notes.key(key, returned);
-        }
-    }
-
-    #[inline]
-    fn note_range(&self, range: &engine::KeyRange, returned: Returned, side: Side, keys: usize) -> Ticket {
-        self.notes().map(|notes| notes.range(range, returned, side, keys)).unwrap_or_default()
-    }
-
-    #[inline]
-    fn note_next_key(&self, ticket: &mut Ticket, range: &engine::KeyRange, side: Side, key: &[u8]) {
-        if let Some(notes) = self.notes() {
-            notes.next_key(ticket, range, side, key);
-        }
+    pub(crate) fn contents(&self) -> Contents<'_> {
+        let contents = self.view.contents();
+        if self.view.is_verifying() { contents } else { contents.verifying_again() }
     }
 
     /// It also has the hidden keys.
@@ -107,18 +81,18 @@ impl View {
     /// Whether the keys of this lease are hidden. The lease is 0 for a key without one.
     #[inline]
     pub(crate) fn hides(&self, lease: i64) -> Result<bool, engine::Error> {
-        Ok(!self.expired.is_empty() && self.expired.contains(self.view.contents(), lease)?)
+        Ok(!self.expired.is_empty() && self.expired.contains(self.contents(), lease)?)
     }
 
     /// True only if it shows the same keys as an earlier view. A failed read is left to the caller's own reads.
     pub(crate) fn is_same(&self, earlier: &View) -> bool {
         self.revision == earlier.revision
-            && self.expired.is_same(self.view.contents(), &earlier.expired).unwrap_or(false)
+            && self.expired.is_same(self.contents(), &earlier.expired).unwrap_or(false)
     }
 
     /// False also if the lease has expired, or has lost the key that it was granted for.
     pub(crate) fn has_lease(&self, lease: LeaseId) -> Result<bool> {
-        self.expired.is_live(self.view.contents(), lease.get()).map_err(|error| self.read_failed(error))
+        self.expired.is_live(self.contents(), lease.get()).map_err(|error| self.read_failed(error))
     }
 
     pub(crate) fn read_failed(&self, error: engine::Error) -> Error {
@@ -136,45 +110,30 @@ impl View {
 
     /// The value of a key.
     #[inline]
-    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<&[u8]>> {
-        Ok(self.find(key.as_ref(), Contents::get_for_value)?.map(|entry| entry.value))
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Cow<'_, [u8]>>> {
+        let found = self.find(|contents| {
+            contents.get_for_value(key.as_ref(), self.revision)?.map(|item| item.key_value()).transpose()
+        });
+        Ok(found?.map(|entry| entry.value))
     }
 
     /// The value of a key, with its revisions and its lease.
     #[inline]
-    pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry<'_>>> {
-        self.find(key.as_ref(), Contents::get)
+    pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<ViewEntry<'_>>> {
+        self.find(|contents| contents.get_key_value(key.as_ref(), self.revision))
     }
 
     #[inline]
-    fn find<'k, 'v>(
+    fn find<'v>(
         &'v self,
-        key: &'k [u8],
-        get: impl FnOnce(&Contents<'v>, &'k [u8], Revision) -> Result<Option<Item<'k, 'v>>, engine::Error>,
-    ) -> Result<Option<Entry<'v>>> {
+        get: impl FnOnce(Contents<'v>) -> Result<Option<KeyValueRef<'v>>, engine::Error>,
+    ) -> Result<Option<ViewEntry<'v>>> {
         self.member.check_process()?;
         self.member.expire_verifications();
-        self.note_key(key, Returned::Values);
-        let item = get(&self.contents(), key, self.revision);
-        match item.and_then(|item| item.map(|item| item.key_value()).transpose()) {
+        match get(self.contents()) {
             Ok(stored) if self.expired.is_empty() => Ok(stored.map(Entry::from_stored)),
             Ok(stored) => Ok(self.unless_hidden(stored)?.map(Entry::from_stored)),
             Err(error) => Err(self.read_failed(error)),
-        }
-    }
-
-    /// Calls `read` with the value of a key. The view keeps no copy of it.
-    #[inline]
-    pub(crate) fn with_value<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Result<Option<T>> {
-        self.member.check_process()?;
-        self.member.expire_verifications();
-        self.note_key(key, Returned::Values);
-        let failed = |error| self.read_failed(error);
-        match self.contents().get_for_value(key, self.revision).map_err(failed)? {
-            Some(item) if !self.hides(item.head.lease).map_err(failed)? => {
-                Ok(Some(read(item.read_key_value(&mut Vec::new()).map_err(failed)?.value)))
-            }
-            _ => Ok(None),
         }
     }
 
@@ -192,14 +151,13 @@ impl View {
     /// # let store = graven::Store::open(&dir)?;
     /// store.put("fruit/lime", "green")?;
     /// let view = store.view()?;
-    /// assert_eq!(view.get_many(&["fruit/apple", "fruit/lime"])?, [None, Some(&b"green"[..])]);
+    /// assert_eq!(view.get_many(&["fruit/apple", "fruit/lime"])?, [None, Some(b"green".into())]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<&[u8]>>> {
+    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Cow<'_, [u8]>>>> {
         self.member.check_process()?;
         self.member.expire_verifications();
         let keys: Vec<&[u8]> = keys.iter().map(K::as_ref).collect();
-        keys.iter().for_each(|key| self.note_key(key, Returned::Values));
         let found =
             self.contents().get_many(&keys, self.revision).map_err(|error| self.read_failed(error))?;
         found.into_iter().map(|stored| Ok(self.unless_hidden(stored)?.map(|stored| stored.value))).collect()
@@ -216,13 +174,12 @@ impl View {
     pub(crate) fn head(&self, key: &[u8]) -> Result<Option<engine::Head>> {
         self.member.check_process()?;
         self.member.expire_verifications();
-        self.note_key(key, Returned::Keys);
         let failed = |error| self.read_failed(error);
         let Some(item) = self.contents().get(key, self.revision).map_err(failed)? else { return Ok(None) };
         Ok((!self.hides(item.head.lease).map_err(failed)?).then_some(item.head))
     }
 
-    /// Copies of the keys of a range. This reads no value, and the view keeps nothing.
+    /// Copies of the keys of a range. This reads no value.
     pub fn keys(&self, range: impl Into<KeyRange>) -> Keys {
         Keys::new(self.clone().into_range(range))
     }
@@ -240,22 +197,20 @@ impl View {
     }
 
     /// Calls `each` with the entries of a range in ascending order, until it breaks. Unlike with [`View::range`], an
-    /// entry lives only for its call, and the view keeps no copy of a compressed value.
+    /// entry lives only for its call, so compressed values share one buffer.
     pub fn scan<B>(
         &self,
         range: impl Into<KeyRange>,
-        mut each: impl FnMut(Entry<'_>) -> ControlFlow<B>,
+        mut each: impl FnMut(ViewEntry<'_>) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B>> {
         self.member.expire_verifications();
         let failed = |error| self.read_failed(error);
         let KeyRange(range) = range.into().validated()?;
         let mut keys = self.contents().range(&range, self.revision);
-        let mut ticket = self.note_range(&range, Returned::Values, Side::Front, 0);
         let mut buffer = Vec::new();
         loop {
             self.member.check_process()?;
             let Some(item) = keys.try_next().map_err(failed)? else { return Ok(ControlFlow::Continue(())) };
-            self.note_next_key(&mut ticket, &range, Side::Front, item.key);
             if reserved::contains(item.key) || self.hides(item.head.lease).map_err(failed)? {
                 continue;
             }
@@ -284,10 +239,9 @@ impl View {
     pub(crate) fn count_with_reserved(&self, range: &engine::KeyRange) -> Result<u64> {
         self.member.check_process()?;
         self.member.expire_verifications();
-        self.note_range(range, Returned::Count, Side::Front, 0);
         let failed = |error| self.read_failed(error);
         let stored = self.contents().count(range, self.revision).map_err(failed)?;
-        Ok(stored - self.expired.count_keys(self.view.contents(), range).map_err(failed)?)
+        Ok(stored - self.expired.count_keys(self.contents(), range).map_err(failed)?)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The iterators that own their view: over entries, and over keys without reading a value.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt;
 use std::iter::FusedIterator;
@@ -10,9 +11,9 @@ use bytes::Bytes;
 use engine::End;
 
 use crate::key_range::{nan_error, successor};
-use crate::read_ring::Returned;
+use crate::seek::{Restart, part_of, seek_methods};
 use crate::thresholds::{MAX_COPIED_BYTES, MAX_COPIED_ENTRIES, MAX_SHORT_VALUE_BYTES};
-use crate::{Entry, Error, KeyRange, LeaseId, Result, Revision, View, reserved};
+use crate::{Entry, Error, KeyRange, LeaseId, Result, Revision, View, ViewEntry, reserved};
 
 /// The iterator copies entries in groups of 1, 3, 6, 12 and so on, up to [`MAX_COPIED_ENTRIES`] and [`MAX_COPIED_BYTES`].
 const SECOND_GROUP_ENTRIES: usize = 3;
@@ -35,10 +36,10 @@ pub struct OwnedEntry {
     pub lease: Option<LeaseId>,
 }
 
-impl From<Entry<'_>> for OwnedEntry {
-    fn from(entry: Entry<'_>) -> OwnedEntry {
+impl<V: Into<Vec<u8>>> From<Entry<'_, V>> for OwnedEntry {
+    fn from(entry: Entry<'_, V>) -> OwnedEntry {
         let Entry { key, value, create_revision, mod_revision, version, lease } = entry;
-        OwnedEntry { key: key.to_vec(), value: value.to_vec(), create_revision, mod_revision, version, lease }
+        OwnedEntry { key: key.to_vec(), value: value.into(), create_revision, mod_revision, version, lease }
     }
 }
 
@@ -55,6 +56,8 @@ impl From<Entry<'_>> for OwnedEntry {
 #[must_use = "iterators are lazy"]
 pub struct OwnedIter {
     view: View,
+    /// `None` if it was made with an error.
+    whole: Option<engine::KeyRange>,
     /// The keys that are not copied yet, if there may be any.
     unread: Option<engine::KeyRange>,
     /// The copies for each [`Side`], with its next entry first.
@@ -106,6 +109,7 @@ impl OwnedIter {
         let copies = Default::default();
         OwnedIter {
             view,
+            whole: failure.is_none().then(|| range.0.clone()),
             unread: failure.is_none().then_some(range.0),
             copies,
             group_entries: 1,
@@ -122,7 +126,7 @@ impl OwnedIter {
 
     /// An iterator without entries. Call it before the first step.
     pub(crate) fn finished(self) -> OwnedIter {
-        OwnedIter { unread: None, ..self }
+        OwnedIter { whole: None, unread: None, ..self }
     }
 
     /// For a keyspace: removes its prefix from the keys, or returns only its error. Call it before the first step.
@@ -137,6 +141,8 @@ impl OwnedIter {
     pub fn revision(&self) -> Revision {
         self.view.revision()
     }
+
+    seek_methods!();
 
     /// The key of the entry that [`OwnedIter::pop`] returns next.
     pub(crate) fn peek(&mut self, side: Side) -> Result<Option<&[u8]>> {
@@ -184,19 +190,17 @@ impl OwnedIter {
         let copies = &mut self.copies[side as usize];
         let mut buffer = Vec::new();
         let mut bytes = 0;
-        let mut visited_keys = 0;
         let mut is_at_end = false;
         while copies.len() < self.group_entries {
             let Some(item) = keys.try_next()? else {
                 is_at_end = true;
                 break;
             };
-            visited_keys += 1;
             if self.view.hides(item.head.lease)? {
                 continue;
             }
             bytes += match self.copied {
-                Copied::Entries => item.stored_record()?.plain_len()?,
+                Copied::Entries => item.key.len() + item.value_len()?,
                 Copied::OnlyKeys => item.key.len(),
             };
             if bytes > MAX_COPIED_BYTES.get() && !copies.is_empty() {
@@ -209,8 +213,6 @@ impl OwnedIter {
             };
             copies.push(entry);
         }
-        let returned = if self.copied == Copied::OnlyKeys { Returned::Keys } else { Returned::Values };
-        self.view.note_range(&range, returned, side, visited_keys);
         if is_at_end {
             return Ok(None);
         }
@@ -248,6 +250,17 @@ pub(crate) fn beyond(range: engine::KeyRange, key: &[u8], side: Side) -> Option<
     (!rest.is_empty()).then_some(rest)
 }
 
+impl Restart for OwnedIter {
+    fn restart(&mut self, part: KeyRange) {
+        let Some(whole) = &self.whole else { return };
+        self.view.member().expire_verifications();
+        self.failure = part.has_nan().then(|| Box::new(nan_error()));
+        self.unread = self.failure.is_none().then(|| part_of(whole, self.hidden_bytes, part));
+        self.copies.iter_mut().for_each(|copies| copies.entries.clear());
+        self.group_entries = 1;
+    }
+}
+
 impl Iterator for OwnedIter {
     type Item = Result<OwnedEntry>;
 
@@ -279,8 +292,8 @@ impl fmt::Debug for OwnedIter {
 /// It copies and decompresses no value, and lists any number of keys with bounded memory. It owns its
 /// [`View`](crate::View), so a function can return it, and another thread can use it.
 ///
-/// The keys come from the index. Only a key of more than about 1,800 bytes, and one that has changed after the view's
-/// revision, is read from the pages that also have its value.
+/// It reads no value of 32 KiB or more, unless its key has more than about 1,800 bytes or has changed after the view's
+/// revision. After a compaction, shorter values are in the same pages as their keys.
 #[must_use = "iterators are lazy"]
 pub struct Keys {
     entries: OwnedIter,
@@ -294,6 +307,14 @@ impl Keys {
     /// The revision that this iterator shows.
     pub fn revision(&self) -> Revision {
         self.entries.revision()
+    }
+
+    seek_methods!();
+}
+
+impl Restart for Keys {
+    fn restart(&mut self, part: KeyRange) {
+        self.entries.restart(part);
     }
 }
 
@@ -359,19 +380,19 @@ impl Group {
     }
 
     #[inline]
-    fn push(&mut self, entry: Entry<'_>) {
+    fn push(&mut self, entry: ViewEntry<'_>) {
         if self.is_empty() {
             self.buffer.clear();
             self.buffer.reserve(MIN_BUFFER_BYTES);
         }
         let Entry { key, value, create_revision, mod_revision, version, lease } = entry;
-        let metadata = Entry { key: &[], value: &[], create_revision, mod_revision, version, lease };
+        let metadata = Entry { key: &[], value: &[][..], create_revision, mod_revision, version, lease };
         let key = self.append(key);
         let value = if value.len() <= MAX_SHORT_VALUE_BYTES.get() {
-            Value::Short(self.append(value))
+            Value::Short(self.append(&value))
         } else {
-            crossed!(MAX_SHORT_VALUE_BYTES, let value = &value[1..]);
-            Value::Long(value.to_vec())
+            crossed!(MAX_SHORT_VALUE_BYTES, let value = Cow::from(&value[1..]));
+            Value::Long(value.into_owned())
         };
         self.entries.push_back(BufferedEntry { key, value, metadata });
     }
@@ -420,16 +441,25 @@ mod tests {
 
     #[test]
     fn only_the_short_bytes_of_the_last_group_are_in_the_buffer() {
-        let short =
-            Entry { key: b"a", value: b"xy", create_revision: 2, mod_revision: 3, version: 4, lease: None };
-        let long = Entry { key: b"b", value: &[7; MAX_SHORT_VALUE_BYTES.real() + 1], ..short };
+        let short: ViewEntry<'_> = Entry {
+            key: b"a",
+            value: b"xy".into(),
+            create_revision: 2,
+            mod_revision: 3,
+            version: 4,
+            lease: None,
+        };
+        let long = Entry { key: b"b", value: vec![7; MAX_SHORT_VALUE_BYTES.real() + 1].into(), ..short };
         let mut group = Group::default();
         for _ in 0..2 {
-            group.push(short);
-            group.push(long);
+            group.push(short.clone());
+            group.push(long.clone());
             assert_eq!(group.buffer, b"axyb");
             assert_eq!((group.first_key(), group.last_key()), (Some(short.key), Some(long.key)));
-            assert_eq!((group.pop_last(), group.pop_first()), (Some(long.into()), Some(short.into())));
+            assert_eq!(
+                (group.pop_last(), group.pop_first()),
+                (Some(long.clone().into()), Some(short.clone().into()))
+            );
         }
     }
 }

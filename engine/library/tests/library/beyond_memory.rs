@@ -134,7 +134,7 @@ fn has_steps(store: &Store, steps: u64) -> Result<bool, Error> {
     let first = if steps > GROWING_STEPS { GROWING_STEPS + 1 } else { 0 };
     let (keys, values): (Vec<_>, Vec<_>) = (first..steps).flat_map(pairs_of).unzip();
     let view = store.view()?;
-    let is_complete = view.get_many(&keys)?.into_iter().eq(values.iter().map(|value| Some(&value[..])));
+    let is_complete = view.get_many(&keys)?.into_iter().eq(values.iter().map(|value| Some(value[..].into())));
     Ok(is_complete && view.count(..)? == keys.len() as u64)
 }
 

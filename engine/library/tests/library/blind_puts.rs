@@ -20,8 +20,12 @@ fn options(memory_bytes: u64) -> Options {
 /// A key with its value, revisions and version.
 type Described = (Vec<u8>, Vec<u8>, [i64; 3]);
 
-fn describe(entry: Entry<'_>) -> Described {
-    (entry.key.to_vec(), entry.value.to_vec(), [entry.create_revision, entry.mod_revision, entry.version])
+fn describe(entry: Entry<'_, impl AsRef<[u8]>>) -> Described {
+    (
+        entry.key.to_vec(),
+        entry.value.as_ref().to_vec(),
+        [entry.create_revision, entry.mod_revision, entry.version],
+    )
 }
 
 fn drain(watcher: &mut Watcher) -> Vec<Event> {

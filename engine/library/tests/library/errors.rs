@@ -158,7 +158,7 @@ fn a_failed_write_poisons_the_store_and_its_watchers() {
     assert_every_call_fails(&store, &error);
     assert_eq!(waiting.join().unwrap().as_ref(), Err(&error));
     assert_eq!(store.close(), Err(error));
-    assert_eq!(view.get("k"), Ok(Some(&b"before"[..])));
+    assert_eq!(view.get("k"), Ok(Some(b"before".into())));
     drop(view);
     assert_eq!(small().open(&dir).unwrap().get("k").unwrap().unwrap(), b"before");
 }

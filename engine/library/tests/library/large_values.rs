@@ -28,7 +28,7 @@ fn large_value() -> Vec<u8> {
 #[track_caller]
 fn assert_has(store: &Store, key: &str, value: &[u8]) {
     // `assert_eq!` would print the value.
-    assert!(store.view().unwrap().get(key).unwrap() == Some(value), "{key} differs");
+    assert!(store.view().unwrap().get(key).unwrap().as_deref() == Some(value), "{key} differs");
 }
 
 /// Each put splits the deleted range, so the log entry has its key three times.

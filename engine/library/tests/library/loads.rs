@@ -85,6 +85,6 @@ fn a_temporary_store_is_private_and_removed_with_its_last_clone() {
     assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o777, 0o700);
     drop(clone);
     assert!(!dir.exists());
-    assert_eq!(view.get("k"), Ok(Some(&b"v"[..])));
+    assert_eq!(view.get("k"), Ok(Some(b"v".into())));
     assert!(matches!(small().wal_dir(dir).open_temporary(), Err(Error::InvalidArgument { .. })));
 }

@@ -31,6 +31,7 @@ mod moved_directory;
 mod opening;
 mod other_processes;
 mod power_cuts;
+mod read_costs;
 mod replays;
 mod restores;
 mod retention;

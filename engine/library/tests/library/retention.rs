@@ -71,7 +71,7 @@ fn keeps_a_period_of_history() {
         store.oldest_revision().unwrap() == old
     });
     store.put("k", "new").unwrap();
-    assert_eq!(store.view_at(old).unwrap().get("k"), Ok(Some(&b"old"[..])));
+    assert_eq!(store.view_at(old).unwrap().get("k"), Ok(Some(b"old".into())));
 }
 
 #[test]
@@ -119,6 +119,19 @@ fn a_new_store_is_first_compacted_for_its_replaced_values_or_for_a_smaller_memor
     let dir = load();
     let store = in_memory_of(options.clone(), 100 << 20).open(&dir).unwrap();
     wait_until("a compaction without a write", || store.oldest_revision().unwrap() > 1);
+}
+
+#[test]
+fn a_new_store_is_first_compacted_when_it_is_read_much() {
+    let (dir, store) = new_store(&Options::new().sync_writes(false));
+    (0..64_u8).for_each(|key| _ = store.put([key], vec![key; 128 << 10]).unwrap());
+    store.close().unwrap();
+    for (reads, is_compacted) in [(10_000, false), (100_000, true)] {
+        let store = Store::open(&dir).unwrap();
+        (0..reads).for_each(|number| assert_eq!(store.contains([number as u8 % 64]), Ok(true)));
+        store.close().unwrap();
+        assert_eq!(Store::open(&dir).unwrap().oldest_revision().unwrap() > 1, is_compacted);
+    }
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub(crate) fn new_store(options: &Options) -> (TempDir, Store) {
 
 pub(crate) fn contents(store: &Store) -> Vec<(String, String)> {
     let view = store.view().unwrap();
-    view.range(..).map(Result::unwrap).map(|entry| (text(entry.key), text(entry.value))).collect()
+    view.range(..).map(Result::unwrap).map(|entry| (text(entry.key), text(&entry.value))).collect()
 }
 
 /// Includes the expired keys that are not deleted yet.

@@ -72,7 +72,7 @@ fn a_restored_store_has_keys_history_and_leases_and_takes_writes() {
     store.snapshot(&path).unwrap();
     for options in [small(), small().wal_dir(&log), small().wal_dir(&log)] {
         let restored = options.restore(&path, &dir).unwrap();
-        assert_eq!(restored.view_at(2).unwrap().get("k"), Ok(Some(&b"old"[..])));
+        assert_eq!(restored.view_at(2).unwrap().get("k"), Ok(Some(b"old".into())));
         assert_eq!(restored.lease_keys(lease).unwrap(), [b"k"]);
         assert_eq!(restored.revision().map(|revision| revision + 1), restored.put("later", "v"));
         drop(restored);

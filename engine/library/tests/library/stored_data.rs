@@ -123,7 +123,7 @@ fn write_stores(top: &Path) {
 }
 
 fn check_keys(store: &Store) {
-    assert_eq!(store.view_at(COMPACTED + 1).unwrap().get("fix/a/0"), Ok(Some(&b"value 0"[..])));
+    assert_eq!(store.view_at(COMPACTED + 1).unwrap().get("fix/a/0"), Ok(Some(b"value 0".into())));
     let view = store.view().unwrap();
     assert_eq!(view.count(KeyRange::prefix("load/")), Ok(u64::from(LOADED_KEYS) - 103));
     for number in 100..LOADED_KEYS - 3 {
@@ -131,11 +131,11 @@ fn check_keys(store: &Store) {
         let version = if number % 20 < 3 { 2 } else { 1 };
         assert_eq!(
             (entry.value, entry.create_revision, entry.version),
-            (loaded_value(number).as_bytes(), 3, version)
+            (loaded_value(number).as_bytes().into(), 3, version)
         );
     }
-    assert_eq!(view.get("large"), Ok(Some(&large_value()[..])));
-    assert_eq!(view.get("long/".repeat(600)), Ok(Some(&b"a long key"[..])));
+    assert_eq!(view.get("large"), Ok(Some(large_value().into())));
+    assert_eq!(view.get("long/".repeat(600)), Ok(Some(b"a long key".into())));
 }
 
 fn check(top: &Path, name: &str) {

@@ -43,7 +43,7 @@ fn the_retention_is_remembered() {
         let first = store.put("key", "first").unwrap();
         store.delete("key").unwrap();
         store.defragment().unwrap();
-        assert_eq!(store.view_at(first).unwrap().get("key"), Ok(Some(&b"first"[..])));
+        assert_eq!(store.view_at(first).unwrap().get("key"), Ok(Some(b"first".into())));
     });
 }
 

@@ -129,7 +129,7 @@ fn a_crash_loses_only_the_last_writes_after_a_sync() {
             for number in 0..WRITES {
                 let expected = (i64::from(number) < kept).then(|| value(number));
                 assert!(
-                    view.get(number.to_be_bytes())? == expected.as_deref(),
+                    view.get(number.to_be_bytes())?.as_deref() == expected.as_deref(),
                     "crash point {}",
                     point.number
                 );

@@ -38,8 +38,8 @@ fn transfers_are_atomic_for_writers_readers_and_watchers() {
     store.write(Batch::new().put("a", [0; 8]).put("b", [0; 8])).unwrap();
     let transfer = || loop {
         let view = store.view().unwrap();
-        let a = number(view.get("a").unwrap().unwrap());
-        let b = number(view.get("b").unwrap().unwrap());
+        let a = number(&view.get("a").unwrap().unwrap());
+        let b = number(&view.get("b").unwrap().unwrap());
         assert_eq!(a + b, 0);
         let mut batch = Batch::new();
         batch.put("a", (a + 1).to_le_bytes()).put("b", (b - 1).to_le_bytes());

@@ -3,10 +3,14 @@
 use std::fs;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
 
 use engine::{PageCounts, count_pages};
-use graven::{Batch, Condition, Error, Options, Result, Store, Transaction};
+use graven::{Batch, Error, Options, Result, Store, Transaction, ViewEntry};
 use harness::test_support::memory_dir;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 use tempfile::TempDir;
 
 const KEYS: u32 = 1200;
@@ -39,14 +43,20 @@ fn verified_store_after(maintain: fn(&Store) -> Result<()>) -> (TempDir, Store) 
 
     let options = Options::new().member_options(|member| member.scrub_interval = None);
     let store = options.open(&dir).unwrap();
-    // Another thread reads, so that this one has nothing to verify.
-    on_other_thread(|| store.range(..).unwrap().for_each(|entry| drop(entry.unwrap())));
+    store.range(..).unwrap().for_each(|entry| drop(entry.unwrap()));
     (dir, store)
 }
 
-/// From now on, this thread's reads accept earlier verifications.
-fn spend_allowance() {
-    engine::add_repeated_bytes(1 << 60);
+fn move_to_base(store: &Store) -> Result<()> {
+    store.put("last", "").and(store.defragment())
+}
+
+/// Enough reads for all tables in memory.
+fn read_much(store: &Store) {
+    let view = store.view().unwrap();
+    for number in 0..KEYS {
+        assert!(view.get(key(number)).unwrap().is_some() && view.range(key(number)..).next().is_some());
+    }
 }
 
 fn on_other_thread<T: Send>(call: impl FnOnce() -> T + Send) -> T {
@@ -131,28 +141,22 @@ fn a_get_reads_only_the_pages_of_its_value() {
         (0..(2 << 20) / len).for_each(|number| _ = batch.put(key(number as u32), vec![1; len]));
         store.write(&batch).and(store.close()).unwrap();
 
-        // A busy thread would verify the extent for its later reads, unless reads have missed the cache.
-        for is_busy in [false, true] {
-            let options = if is_busy { options.clone().total_memory_bytes(1 << 20) } else { options.clone() };
+        for total_memory_bytes in [1 << 30, 1 << 20] {
             let database = fs::File::open(base::files::database(dir.path())).unwrap();
             rustix::fs::fadvise(database, 0, None, rustix::fs::Advice::DontNeed).unwrap();
-            let store = options.read_only(true).open(&dir).unwrap();
-            let pages = on_other_thread(|| {
-                is_busy.then(spend_allowance);
-                store.get(key(0)).unwrap().unwrap();
-                count_pages(|| assert_eq!(store.get(key(200)).unwrap().unwrap().len(), len))
-            });
-            assert!(
-                (1..=len.div_ceil(4096) as u64 + 1).contains(&pages.values),
-                "{len}, {is_busy}: {pages:?}"
-            );
+            let store =
+                options.clone().total_memory_bytes(total_memory_bytes).read_only(true).open(&dir).unwrap();
+            store.get(key(0)).unwrap().unwrap();
+            let pages = count_pages(|| assert_eq!(store.get(key(200)).unwrap().unwrap().len(), len));
+            let expected = 1..=len.div_ceil(4096) as u64 + 1;
+            assert!(expected.contains(&pages.values), "{len} in {total_memory_bytes}: {pages:?}");
         }
     }
 }
 
 type Read = fn(&Store) -> Result<()>;
 
-const READS: [(&[u8], Read); 12] = [
+const READS: [(&[u8], Read); 13] = [
     (IN_VALUE, |store| store.get(ACCOUNT).map(drop)),
     (IN_VALUE, |store| store.view()?.get(ACCOUNT).map(drop)),
     (IN_VALUE, |store| store.view()?.get_many(&[ACCOUNT]).map(drop)),
@@ -162,6 +166,7 @@ const READS: [(&[u8], Read); 12] = [
     (IN_VALUE, |store| store.view()?.range(..).rev().try_for_each(|entry| entry.map(drop))),
     (IN_VALUE, |store| store.view()?.scan(.., |_| ControlFlow::<()>::Continue(())).map(drop)),
     (IN_KEY, |store| store.contains(ACCOUNT).map(drop)),
+    (IN_KEY, |store| store.keyspaces().map(drop)),
     (IN_KEY, |store| store.view()?.contains(ACCOUNT).map(drop)),
     (IN_KEY, |store| store.keys(..)?.try_for_each(|key| key.map(drop))),
     (IN_KEY, |store| store.view()?.count(ACCOUNT..).map(drop)),
@@ -169,9 +174,17 @@ const READS: [(&[u8], Read); 12] = [
 
 #[test]
 fn every_read_of_a_corrupt_page_fails_before_any_thread_can_write() {
-    let in_base = || verified_store_after(|store| store.put("last", "").and(store.defragment()));
+    let after_many_reads = |(dir, store)| {
+        read_much(&store);
+        (dir, store)
+    };
     for (number, (bytes, read)) in READS.into_iter().enumerate() {
-        for (layer, store) in [("young", verified_store()), ("base", in_base())] {
+        for (layer, store) in [
+            ("young", verified_store()),
+            ("base", verified_store_after(move_to_base)),
+            ("young with tables", after_many_reads(verified_store())),
+            ("base with tables", after_many_reads(verified_store_after(move_to_base))),
+        ] {
             assert_corrupt_in(store, &format!("read {number}, {layer}"), bytes, |store| {
                 let failed = on_other_thread(|| read(store)).expect_err(&format!("read {number}, {layer}"));
                 assert_eq!(store.put("zz", ""), Err(failed.clone()));
@@ -182,110 +195,108 @@ fn every_read_of_a_corrupt_page_fails_before_any_thread_can_write() {
 }
 
 #[test]
+fn the_keys_of_a_lease_are_verified() {
+    let (dir, store) = verified_store_after(|store| {
+        let lease = store.grant_lease(Duration::from_secs(3600))?;
+        store.put_with_lease("a-leased-key", "", lease).map(drop)
+    });
+    let lease = store.leases().unwrap()[0];
+    assert_eq!(store.lease_keys(lease).unwrap(), [b"a-leased-key"]);
+    assert_corrupt_in((dir, store), "lease", b"leased-key", |store| store.lease_keys(lease).map(drop));
+}
+
+#[test]
 fn no_write_follows_a_corrupt_read_among_many() {
     assert_corrupt("gets", IN_VALUE, |store| {
         let view = store.view()?;
         let keys = (0..200).map(key).chain([ACCOUNT.to_owned()]).chain((0..200).map(key));
         let values = keys.map(|key| view.get(key)).collect::<Result<Vec<_>>>()?;
-        store.put("zz", values[200].unwrap()).map(drop)
+        store.put("zz", values[200].as_ref().unwrap()).map(drop)
     });
 }
 
-#[test]
-fn a_busy_thread_finds_a_corrupt_read_at_its_next_write() {
-    spend_allowance();
-    type Write = fn(&Store) -> Result<()>;
-    let writes: [Write; 6] = [
-        |store| store.put("zz", "").map(drop),
-        |store| store.delete(key(0)).map(drop),
-        |store| store.write(Batch::new().put("zz", "")).map(drop),
-        |store| store.transaction(|txn| txn.put("zz", "")),
-        |store| store.begin_exclusive().and_then(|mut txn| txn.put("zz", "").and(txn.commit())).map(drop),
-        |store| {
-            let mut loader = store.loader();
-            loader.put("zz", "").and(loader.finish()).map(drop)
-        },
-    ];
-    for (number, (bytes, read)) in READS.into_iter().enumerate() {
-        assert_corrupt(&format!("read {number}"), bytes, |store| {
-            read(store)?;
-            // Neither these reads nor a write to another store make the thread forget it.
-            (0..20).try_for_each(|_| store.get(key(0)).map(drop))?;
-            Store::temporary()?.put("other", "")?;
-            writes[number % writes.len()](store)
-        });
-    }
-}
-
-#[test]
-fn a_rename_fails_also_if_another_thread_writes_it() {
-    spend_allowance();
-    assert_corrupt("rename", IN_VALUE, |store| {
-        let view = store.view()?;
-        let entry = view.entry(ACCOUNT)?.unwrap();
-        let conditions = [Condition::mod_revision(ACCOUNT, entry.mod_revision), Condition::absent("zz")];
-        on_other_thread(|| store.write_if(conditions, Batch::new().put("zz", entry.value))).map(drop)
-    });
-}
-
-#[test]
-fn a_copy_of_many_keys_verifies_all_its_reads() {
-    /// Reads the account first, and then many keys far from it.
-    fn copy(store: &Store, mut put: impl FnMut(String, Vec<u8>) -> Result<()>) -> Result<()> {
-        let keys = std::iter::once(ACCOUNT.to_owned()).chain((0..200).map(key));
-        keys.into_iter().try_for_each(|key| put(format!("zz/{key}"), store.get(&key)?.unwrap()))
-    }
-    spend_allowance();
-    assert_corrupt("batch", IN_VALUE, |store| {
+/// Some keys are in each layer, and some of the base are replaced or deleted.
+fn layered_store() -> (TempDir, Store) {
+    verified_store_after(|store| {
+        move_to_base(store)?;
         let mut batch = Batch::new();
-        copy(store, |key, value| Ok(_ = batch.put(key, value)))?;
-        store.write(&batch).map(drop)
-    });
-    assert_corrupt("transaction", IN_VALUE, |store| {
-        store.transaction(|txn| copy(store, |key, value| txn.put(key, value)))
-    });
-    assert_corrupt("loader", IN_VALUE, |store| {
-        let mut loader = store.loader();
-        copy(store, |key, value| loader.put(key, value)).and(loader.finish().map(drop))
-    });
+        for number in (0..KEYS).step_by(3) {
+            batch.put(key(number), number.to_string());
+            batch.put(key(number) + "+", "new");
+            batch.delete(key(number) + "-");
+        }
+        store.write(batch.delete(ACCOUNT)).map(drop)
+    })
 }
 
 #[test]
-fn reads_of_a_busy_thread_verify_nothing_more_and_a_write_only_the_last_ones() {
-    spend_allowance();
-    let (_dir, store) = verified_store();
-    let all = count_pages(|| store.begin().unwrap().range(..).for_each(drop));
-    let mut value_pages = Vec::new();
-    // The verifications expire every five seconds, which happens in at most one of these rounds.
-    for _ in 0..3 {
-        let reads = || (0..KEYS).for_each(|number| drop(store.get(key(number))));
-        value_pages.push(count_pages(reads).values);
+fn after_any_flipped_bit_a_read_fails_or_is_right() {
+    let seed = 7;
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    for has_tables in [false, true] {
+        let (dir, store) = layered_store();
+        if has_tables {
+            read_much(&store);
+        }
+        let view = store.view().unwrap();
+        let path = dir.path().join("member/db");
+        let contents = fs::read(&path).unwrap();
+        let file = fs::File::options().write(true).open(&path).unwrap();
+        // `None` after an error.
+        let read = |key: &String, kind: usize| {
+            let scan = |entries: &mut dyn Iterator<Item = _>| {
+                entries.take(8).collect::<Result<Vec<ViewEntry<'_>>>>().map(|entries| format!("{entries:?}"))
+            };
+            let result = match kind {
+                0 => view.entry(key).map(|entry| format!("{entry:?}")),
+                1 => view.get_many(&[key]).map(|values| format!("{values:?}")),
+                2 => view.contains(key).map(|found| found.to_string()),
+                3 => scan(&mut view.range(key..)),
+                _ => scan(&mut view.range(..key).rev()),
+            };
+            result.ok()
+        };
+
+        let mut failed_reads = 0;
+        for number in [0, 300, 600, 999] {
+            let keys = [key(number), key(number) + "+", key(number + 1), ACCOUNT.to_owned()];
+            // The heads, records and entries of these keys are around their last digits.
+            let digits = &keys[0].as_bytes()[2..];
+            let places = contents.windows(digits.len()).enumerate().filter(|(_, bytes)| *bytes == digits);
+            let places = Vec::from_iter(places.map(|(at, _)| at));
+            for _ in 0..3000 {
+                let (key, kind) = (keys.choose(&mut rng).unwrap(), rng.random_range(0..5));
+                // This also verifies the pages, so the next read could rely on that.
+                let expected = read(key, kind).unwrap();
+                let near = *places.choose(&mut rng).unwrap();
+                let in_header = near / 4096 * 4096 + rng.random_range(0..600);
+                let at =
+                    if rng.random() { near.saturating_sub(8) + rng.random_range(0..40) } else { in_header };
+                file.write_all_at(&[contents[at] ^ 1 << rng.random_range(0..8)], at as u64).unwrap();
+                let found = read(key, kind);
+                file.write_all_at(&[contents[at]], at as u64).unwrap();
+                failed_reads += usize::from(found.is_none());
+                assert!(
+                    found.is_none_or(|found| found == expected),
+                    "seed {seed}, byte {at}, read {kind} of {key}"
+                );
+            }
+        }
+        assert!(failed_reads > 500, "{failed_reads}");
     }
-    assert!(value_pages.contains(&0), "{value_pages:?}");
-    let write = count_pages(|| _ = store.put("zz", "").unwrap());
-    assert!((1..all.values / 2).contains(&write.values), "{write:?} of {all:?}");
+}
+
+#[test]
+fn a_write_repeats_no_read() {
+    let (_dir, store) = verified_store();
+    store.put("zz", "").unwrap();
+    let write = || count_pages(|| _ = store.put("zz", "").unwrap());
+    let before = write();
+    read_much(&store);
+    assert_eq!(write(), before);
 }
 
 #[test]
 fn a_watcher_that_catches_up_fails_on_a_corrupt_page() {
     assert_corrupt("watcher", IN_VALUE, |store| store.watch_after(.., 1)?.try_recv().map(drop));
-}
-
-#[test]
-fn large_reads_spend_the_allowance_and_a_write_verifies_only_16_mib_of_them() {
-    let options = Options::new().compression(false);
-    let (dir, store) = crate::setup::new_store(&options);
-    (0..24).for_each(|number| _ = store.put(key(number), vec![1; 1 << 20]).unwrap());
-    store.close().unwrap();
-    let store = options.open(&dir).unwrap();
-    let view = store.view().unwrap();
-    let mut repeated_mib = Vec::new();
-    // The verifications expire in at most one of these rounds.
-    for _ in 0..3 {
-        assert_eq!(view.range(..).count(), 24);
-        repeated_mib.push(engine::take_repeated_bytes() >> 20);
-        let write = count_pages(|| _ = store.put("zz", "").unwrap());
-        assert_eq!(write.values >> 8, 16, "{write:?}");
-    }
-    assert!(repeated_mib[0] < 4 && repeated_mib.contains(&24), "{repeated_mib:?}");
 }

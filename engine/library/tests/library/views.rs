@@ -1,5 +1,7 @@
 //! Views and their iterators, over more keys than the model test has.
 
+use std::borrow::Cow;
+
 use graven::{Batch, Store};
 
 use crate::setup::{new_store, small};
@@ -30,8 +32,25 @@ fn borrowed_values_survive_overwrites_compaction_defragmentation_and_closing() {
     }
     store.close().unwrap();
     drop(dir);
-    assert_eq!(borrowed, [[1; 100]; KEYS as usize]);
+    assert_eq!(borrowed, [&[1; 100][..]; KEYS as usize]);
     assert!(view.range(..).rev().map(|entry| entry.unwrap().value).eq(borrowed));
+}
+
+#[test]
+fn a_view_keeps_no_value_that_it_has_decompressed() {
+    let (_dir, store) = new_store(&small());
+    let value = |key: u32| format!("{key} is shipped; ").repeat(100);
+    let mut batch = Batch::new();
+    (0..KEYS).for_each(|key| _ = batch.put(key.to_be_bytes(), value(key)));
+    store.write(&batch).and(store.put("last", "")).and(store.defragment()).unwrap();
+
+    let view = store.view().unwrap();
+    for (key, entry) in (0..KEYS).zip(view.range(..)) {
+        let found = view.get(key.to_be_bytes()).unwrap().unwrap();
+        for found in [entry.unwrap().value, found] {
+            assert!(matches!(found, Cow::Owned(bytes) if bytes == value(key).as_bytes()), "{key}");
+        }
+    }
 }
 
 #[test]
@@ -39,8 +58,9 @@ fn the_two_ends_of_an_iterator_meet_exactly() {
     let (_dir, store) = new_store(&small());
     fill(&store, 1);
     let view = store.view().unwrap();
-    let number =
-        |entry: graven::Result<graven::Entry<'_>>| u32::from_be_bytes(entry.unwrap().key.try_into().unwrap());
+    let number = |entry: graven::Result<graven::ViewEntry<'_>>| {
+        u32::from_be_bytes(entry.unwrap().key.try_into().unwrap())
+    };
     for from_front in [0, 1, 33, 2000, 3999, 4000] {
         let mut entries = view.range(500_u32.to_be_bytes()..4500_u32.to_be_bytes());
         assert!(entries.by_ref().take(from_front as usize).map(number).eq(500..500 + from_front));

@@ -208,7 +208,7 @@ fn check_keys(view: &View, writer: u64, last: u64) {
     assert!(
         found
             .map(|entry| (entry.key, entry.value))
-            .eq(expected.iter().map(|(key, value)| (&key[..], &value[..]))),
+            .eq(expected.iter().map(|(key, value)| (&key[..], value[..].into()))),
         "at revision {}, writer {writer} does not have the keys of step {last}",
         view.revision()
     );

@@ -179,7 +179,7 @@ impl Pager {
 
     /// Whether reads look for missing pages, as `page_cache` describes. Otherwise they leave them to page faults.
     #[inline]
-    pub(in crate::btree) fn checks_cache(&self) -> bool {
+    pub(crate) fn checks_cache(&self) -> bool {
         // A check of the whole file has no device, and keeps the kernel's read-ahead.
         self.map.cache.checks == CacheChecks::Always || (self.exceeds_memory() && self.file().is_some())
     }

@@ -96,7 +96,7 @@ impl<'a> PageWriter<'a> {
         let PageRef::Arena { slot, header } = subtree else { return Ok(subtree) };
         let source = self.chunks.pager.arena_page(slot, header, NEWEST_EPOCH);
         let mut bytes = [0; PAGE_BYTES];
-        edit::copy(source, &mut bytes);
+        edit::copy_for_file(source, &mut bytes);
 
         // The children and spans are written first, because the page stores their places and checksums.
         for index in 0..source.len() {

@@ -182,11 +182,21 @@ fn overwrite<const N: usize>(bytes: &mut PageBytes, at: usize, field: [u8; N]) -
 /// Copies a page of the arena without reading the free part of its gap, to which the writer may be writing. The copy
 /// has its header at the start, and the values of the patches in its cells.
 pub(crate) fn copy(page: Page<'_>, into: &mut PageBytes) {
+    copy_with(page, into, MIN_PACKED_BYTES);
+}
+
+/// Like [`copy`], but no removed cell is left. A flipped bit in a pointer could lead to one, which may be intact by itself.
+pub(crate) fn copy_for_file(page: Page<'_>, into: &mut PageBytes) {
+    copy_with(page, into, 1);
+}
+
+#[inline]
+fn copy_with(page: Page<'_>, into: &mut PageBytes, min_packed_bytes: usize) {
     let header = page.header_and_pointers();
     let pointers_end = COVERED_OFFSET + header.len();
     patches::clear(into);
     into[COVERED_OFFSET..pointers_end].copy_from_slice(header);
-    let cells_start = if page.unused_bytes() < MIN_PACKED_BYTES && !page.has_patches() {
+    let cells_start = if page.unused_bytes() < min_packed_bytes && !page.has_patches() {
         let start = page.cells_start();
         into[start..].copy_from_slice(page.cells_from(start));
         start

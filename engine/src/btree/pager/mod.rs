@@ -7,11 +7,13 @@
 //! | `read` | following a reference, copying a page or span, and reading a few pages of a large value |
 //! | `held` | the reads of the arena, and the rules on which their safety rests |
 //! | `prefetch` | loading pages before they are needed |
+//! | `read_count` | the number of gets and ranges, for maintenance |
 //! | `verify` | checking bytes of the file against their checksum and their reference |
 
 mod held;
 mod prefetch;
 pub(super) mod read;
+mod read_count;
 pub(super) mod verify;
 
 use std::io;
@@ -60,6 +62,7 @@ pub(crate) struct Pager {
     pub(super) growth: Growth,
     /// What readers have spent because the tree's user has scattered their data, in bytes. That user counts it.
     pub(crate) scattered_read_bytes: Box<AtomicU64>,
+    pub(crate) read_count: Box<read_count::ReadCount>,
 }
 
 struct Device(Arc<dyn File>);
@@ -92,6 +95,7 @@ impl Pager {
             compared_at: AtomicU64::new(wall_seconds()),
             growth: Growth::default(),
             scattered_read_bytes: Box::default(),
+            read_count: Box::default(),
         }
     }
 

@@ -36,6 +36,7 @@ impl Pager {
     ) -> Result<Page<'_>, Error> {
         #[cfg(test)]
         crate::tests::on_page_visit();
+        crate::work::on_page();
         let shape = expected.shape;
         match expected.page {
             PageRef::Arena { slot, header } => {
@@ -72,7 +73,6 @@ impl Pager {
         });
         // Even a verified page is compared with its reference, because it may be valid and yet not the expected one.
         if !expected.matches(bytes) || !is_verified {
-            self.count_if_repeated(range, context.mode);
             self.verify_mapped_page(bytes, expected)?;
         }
         Ok(Page::new(bytes))
@@ -176,7 +176,6 @@ impl Pager {
             && span::value_len(bytes) == span.len;
         if !is_usable {
             self.check_cached(span.range(), context)?;
-            self.count_if_repeated(span.range(), context.mode);
             self.verify_mapped_span(bytes, span)?;
         }
         Ok(bytes)
@@ -249,6 +248,7 @@ impl Pager {
         trust: Trust,
         context: ReadContext<'_>,
     ) -> Result<Option<&'a [u8]>, Error> {
+        crate::work::on_page();
         let Value::Span(SpanRef::File(span)) = value else {
             return Ok(self.value(value, trust, context)?.get(part));
         };
@@ -277,9 +277,14 @@ impl Pager {
     #[inline]
     pub(crate) fn may_touch(&self, value: Value<'_>, part: Range<usize>, context: ReadContext<'_>) -> bool {
         let Value::Span(SpanRef::File(span)) = value else { return true };
-        (context.mode.may_wait() && !self.is_cold())
-            || !self.checks_cache()
+        self.may_touch_any_page(context)
             || pages_with(&part).all(|page| self.verified.accepts(span.first + page as u32, Trust::Unexpired))
+    }
+
+    /// Whether a reader may leave all missing pages to page faults.
+    #[inline]
+    pub(crate) fn may_touch_any_page(&self, context: ReadContext<'_>) -> bool {
+        (context.mode.may_wait() && !self.is_cold()) || !self.checks_cache()
     }
 
     #[inline(never)]
@@ -294,7 +299,6 @@ impl Pager {
         self.check_cached(PageRange::new(span.first + pages.start as u32, pages.len() as u32), context)?;
         for index in pages {
             let page = span.first + index as u32;
-            self.count_if_repeated(PageRange::single(page), context.mode);
             self.record_verification(page, || {
                 #[cfg(any(test, feature = "testing"))]
                 crate::page_counts::on_base_page(page.0);

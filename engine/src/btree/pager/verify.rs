@@ -1,6 +1,5 @@
 //! Checking bytes of the file against their checksum and their reference. `btree::verified` records the results.
 
-use std::cell::Cell;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
@@ -9,27 +8,10 @@ use base::mutants::fault;
 use super::Pager;
 use super::read::{VALUE_OFFSET, pages_with};
 use crate::btree::cache::read_mode::{ReadContext, ReadMode};
-use crate::btree::page::{Checksum, FileSpan, Page, Shape, span, validate};
+use crate::btree::page::{Checksum, ExpectedPage, FileSpan, Page, PageRef, Shape, span, validate};
 use crate::btree::verified::Trust;
 use crate::error::Error;
-use crate::mmap::{CacheChecks, FilePage, PageBytes, PageRange};
-
-thread_local! {
-    static REPEATED_BYTES: Cell<u64> = const { Cell::new(0) };
-}
-
-/// The bytes that this thread has verified since its last call, only because of
-/// [`Contents::verifying_again`](crate::Contents::verifying_again).
-#[inline]
-pub fn take_repeated_bytes() -> u64 {
-    REPEATED_BYTES.take()
-}
-
-/// For tests: raises the next result of [`take_repeated_bytes`].
-#[cfg(feature = "testing")]
-pub fn add_repeated_bytes(bytes: u64) {
-    REPEATED_BYTES.set(REPEATED_BYTES.get() + bytes);
-}
+use crate::mmap::{CacheChecks, FilePage, PageBytes, PageRange, prefetch};
 
 /// A reference to a leaf or branch in the file, with the shape that the page must have.
 #[derive(Clone, Copy)]
@@ -83,12 +65,21 @@ impl Pager {
         self.verified.accepts(page, trust) && !self.is_poisoned.load(Ordering::Relaxed)
     }
 
-    /// Call it before a read verifies a page or a span.
-    #[inline(never)]
-    pub(super) fn count_if_repeated(&self, range: PageRange, mode: ReadMode) {
-        if mode.verifies_again && self.verified.accepts(range.first, Trust::Unexpired) {
-            REPEATED_BYTES.set(REPEATED_BYTES.get() + range.bytes() as u64);
+    /// A leaf that is verified anew. That is not recorded, so readers on many cores share no memory that changes.
+    #[inline]
+    pub(in crate::btree) fn leaf_verified_again(
+        &self,
+        expected: ExpectedPage,
+        context: ReadContext<'_>,
+    ) -> Result<Page<'_>, Error> {
+        if let PageRef::File { page, .. } = expected.page
+            && self.is_verified(page, Trust::Unexpired)
+        {
+            let bytes = self.mapped(PageRange::single(page))?;
+            prefetch(bytes);
+            self.verify_checksum(page, bytes)?;
         }
+        self.page(expected, Trust::Unexpired, context)
     }
 
     /// Whether a reader had better verify only the part of a span that it needs, and record nothing. That is so if it
@@ -104,13 +95,12 @@ impl Pager {
         is_cheaper && self.map.cache.checks != CacheChecks::Always
     }
 
-    /// Part of a span's value, if it has this checksum. It reads no other page of the span.
-    #[inline(never)]
-    pub(crate) fn part_with_checksum(
+    /// Part of a span's value, which the caller verifies by a checksum of its own. It reads no other page of the span.
+    #[inline]
+    pub(crate) fn unverified_part(
         &self,
         span: FileSpan,
         part: Range<usize>,
-        checksum: u32,
         context: ReadContext<'_>,
     ) -> Result<Option<&[u8]>, Error> {
         let pages = self.mapped(span.range())?;
@@ -120,13 +110,12 @@ impl Pager {
         };
         let indexes = pages_with(&part);
         let range = PageRange::new(span.first + indexes.start as u32, indexes.len() as u32);
-        self.check_cached(range, context)?;
-        if context.mode.verifies_again {
-            REPEATED_BYTES.set(REPEATED_BYTES.get() + bytes.len() as u64);
+        if self.checks_cache() {
+            self.check_cached(range, context)?;
         }
         #[cfg(any(test, feature = "testing"))]
         crate::page_counts::on_span(range.first.0, self.mapped(range)?);
-        Ok((crc32fast::hash(bytes) == checksum).then_some(bytes))
+        Ok(Some(bytes))
     }
 
     /// Verifies a page in the map or a copy of it, and records the result.

@@ -21,6 +21,8 @@ pub(crate) struct Cursor<'t> {
     frames: InlineVec<Frame<'t>, INLINE_LEVELS>,
     key: Vec<u8>,
     builds_keys: bool,
+    /// Set after [`BucketView::search_verifying_leaf`], until the cursor leaves that leaf.
+    has_unverified_branches: bool,
     /// Steps taken within the current leaf.
     steps: u32,
     /// The read-ahead for the children of branches, and for the spans of leaves.
@@ -72,6 +74,7 @@ impl<'t> Cursor<'t> {
             frames: InlineVec::Empty,
             key: Vec::new(),
             builds_keys: true,
+            has_unverified_branches: false,
             steps: 0,
             children: ScanReadAhead::default(),
             spans: ScanReadAhead::default(),
@@ -165,6 +168,15 @@ impl<'t> Cursor<'t> {
     /// Sets the path to `key` or its insertion point, which may be the end of its leaf.
     fn descend_to(&mut self, key: &[u8]) -> Result<(), Error> {
         self.frames.clear();
+        let found =
+            self.bucket.search_verifying_leaf(key, |page, index| self.frames.push(Frame { page, index }));
+        self.has_unverified_branches = found.is_some();
+        if let Some((page, Ok(index) | Err(index))) = found {
+            self.frames.push(Frame { page, index });
+            return Ok(());
+        }
+
+        self.frames.clear();
         let Some(mut page) = self.bucket.root_page()? else { return Ok(()) };
         while !page.is_leaf() {
             let index = page.child_for(key);
@@ -217,7 +229,11 @@ impl<'t> Cursor<'t> {
     }
 
     fn try_step(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
-        while let Some(frame) = self.frames.last_mut() {
+        loop {
+            if self.has_unverified_branches && self.frames.last().is_some_and(|frame| !frame.page.is_leaf()) {
+                self.verify_branches()?;
+            }
+            let Some(frame) = self.frames.last_mut() else { return Ok(false) };
             let remaining = match direction {
                 Direction::Forward => frame.index + 1..frame.page.len(),
                 Direction::Back => 0..frame.index,
@@ -236,7 +252,15 @@ impl<'t> Cursor<'t> {
                 return Ok(true);
             }
         }
-        Ok(false)
+    }
+
+    /// The path has only branches.
+    #[inline(never)]
+    fn verify_branches(&mut self) -> Result<(), Error> {
+        self.has_unverified_branches = false;
+        self.bucket.root_page()?;
+        let parents = &self.frames[..self.frames.len() - 1];
+        parents.iter().try_for_each(|parent| self.bucket.child(parent.page, parent.index).map(drop))
     }
 
     /// Pushes the path from `page` to its first leaf entry in `direction`. Returns false if the counts claim a live

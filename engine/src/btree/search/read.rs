@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::span_table::{SpanTables, ValidSpans};
+use super::span_table::{SpanTables, ValidSpans, ViewSpanTables};
 use crate::btree::cache::read_mode::ReadContext;
 use crate::btree::page::{ExpectedPage, Page, PageRef, Root, Roots, Shape, SpanRef, Value};
 use crate::btree::pager::Pager;
@@ -22,7 +22,7 @@ pub(crate) struct View {
     pub(crate) roots: Roots,
     pub(crate) meta: UserMeta,
     pub(crate) open: Option<OpenView>,
-    pub(crate) span_tables: SpanTables,
+    pub(crate) span_tables: ViewSpanTables,
     pub(crate) expiry: ViewExpiry,
 }
 
@@ -42,17 +42,6 @@ impl ReadTxn {
     #[cfg(test)]
     pub(crate) fn cursor(&self, bucket: Bucket) -> crate::btree::Cursor<'_> {
         crate::btree::Cursor::new(self.bucket(bucket))
-    }
-
-    /// The table of the spans in `revisions`, once readers have built one.
-    #[inline]
-    pub(crate) fn span_table(&self) -> Option<ValidSpans<'_>> {
-        self.view.span_tables.valid_spans()
-    }
-
-    /// Reports searches in `revisions` that a complete table of spans would have saved. `bucket` is that bucket.
-    pub(crate) fn count_table_misses(&self, misses: usize, bucket: BucketView<'_>) {
-        self.view.span_tables.count_misses(misses, bucket, self.view.epoch);
     }
 
     /// Whether both transactions belong to the same tree.
@@ -76,6 +65,7 @@ impl ReadTxn {
             epoch: view.epoch,
             trust: Trust::Unexpired,
             context: view.pager.context(),
+            span_tables: view.span_tables.of(bucket),
         }
     }
 }
@@ -122,6 +112,8 @@ pub(crate) struct BucketView<'t> {
     pub(crate) epoch: u64,
     pub(crate) trust: Trust,
     pub(crate) context: ReadContext<'t>,
+    /// `None` if reads must verify every page that leads to a value.
+    pub(crate) span_tables: Option<&'t SpanTables>,
 }
 
 impl<'t> BucketView<'t> {
@@ -193,9 +185,66 @@ impl<'t> BucketView<'t> {
         Ok(Some(page))
     }
 
+    /// See [`Contents::verifying_again`](crate::Contents::verifying_again).
+    #[inline]
+    pub(crate) fn verifies_again(&self) -> bool {
+        self.context.mode.verifies_again && self.trust != Trust::Unexpired
+    }
+
+    /// The same bucket, for pages that the caller verifies by other means.
+    #[inline]
+    pub(crate) fn trusting(&self) -> BucketView<'t> {
+        BucketView { trust: Trust::Unexpired, ..*self }
+    }
+
+    /// For a reader that [verifies again](BucketView::verifies_again): the leaf of `key`, and its [`Page::search`].
+    ///
+    /// An intact leaf that has the key, or keys on both sides of it, proves that the way to it was right. So this does not
+    /// verify the branches, which it passes to `on_branch`. After `None` the caller searches as usual.
+    #[inline]
+    pub(in crate::btree) fn search_verifying_leaf(
+        &self,
+        key: &[u8],
+        on_branch: impl FnMut(Page<'t>, usize),
+    ) -> Option<(Page<'t>, Result<usize, usize>)> {
+        if !self.verifies_again() {
+            return None;
+        }
+        let leaf =
+            self.pager.leaf_verified_again(self.unverified_leaf(key, on_branch)?, self.context).ok()?;
+        let found = leaf.search(key);
+        let is_at_edge = found == Err(0) || found == Err(leaf.len());
+        (!is_at_edge || self.root.level == 0).then_some((leaf, found))
+    }
+
+    /// The reference to the leaf of `key`, whose start it prefetches. It verifies no branch anew. `None` also after an error.
+    #[inline]
+    fn unverified_leaf(
+        &self,
+        key: &[u8],
+        mut on_branch: impl FnMut(Page<'t>, usize),
+    ) -> Option<ExpectedPage> {
+        let mut expected = self.expected_root()?;
+        while expected.shape.level > 0 {
+            let branch = self.pager.page(expected, Trust::Unexpired, self.context).ok()?;
+            let index = branch.child_for(key);
+            on_branch(branch, index);
+            expected.page = branch.child_page(index);
+            expected.shape.level -= 1;
+            self.pager.prefetch_header(expected.page, SEARCHED_BYTES);
+        }
+        Some(expected)
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<&'t [u8]>, Error> {
-        let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
-        match leaf.search(key) {
+        let (leaf, found) = match self.search_verifying_leaf(key, |_, _| ()) {
+            Some(found) => found,
+            None => {
+                let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
+                (leaf, leaf.search(key))
+            }
+        };
+        match found {
             Ok(index) => self.value(leaf.value(index)).map(Some),
             Err(_) => Ok(None),
         }
@@ -231,8 +280,47 @@ impl<'t> BucketView<'t> {
         self.last_in(branch, index).map(Some)
     }
 
+    /// The table of the bucket's spans, once readers have built one.
+    #[inline]
+    pub(crate) fn span_table(&self) -> Option<ValidSpans<'t>> {
+        self.span_tables?.valid_spans()
+    }
+
+    /// Reports searches that a complete table of spans would have saved.
+    pub(crate) fn count_table_misses(&self, misses: usize) {
+        self.span_tables.inspect(|tables| tables.count_misses(misses, *self));
+    }
+
+    /// The key and the value of [`BucketView::floor`], from the table of spans if that lists them.
+    #[inline]
+    pub(crate) fn floor_value(&self, key: u128) -> Result<Option<(u128, Value<'t>)>, Error> {
+        match self.span_table().and_then(|table| table.floor(key)) {
+            Some(listed) => Ok(Some((listed.key, Value::Span(SpanRef::File(listed.span))))),
+            None => self.unlisted_floor_value(key),
+        }
+    }
+
+    #[inline(never)]
+    fn unlisted_floor_value(&self, key: u128) -> Result<Option<(u128, Value<'t>)>, Error> {
+        let found = self.floor(key)?.and_then(|found| Some((found.number()?, found.value())));
+        if let Some((_, Value::Span(SpanRef::File(_)))) = found {
+            self.count_table_misses(1);
+        }
+        Ok(found)
+    }
+
+    /// Starts to load the leaf of `key` into the CPU cache. The file must fit into the memory.
+    #[inline]
+    pub(crate) fn prefetch_leaf(&self, key: &[u8]) {
+        self.unverified_leaf(key, |_, _| ());
+    }
+
     /// Like [`BucketView::floor`], for keys of any length.
     pub(crate) fn floor_key(&self, key: &[u8]) -> Result<Option<Floor<'t>>, Error> {
+        if let Some((page, found)) = self.search_verifying_leaf(key, |_, _| ()) {
+            let index = found.map_or_else(|after| after.checked_sub(1), Some);
+            return Ok(index.map(|index| Floor { page, index }));
+        }
         let Some(mut page) = self.root_page()? else { return Ok(None) };
         let mut left_sibling = None;
         while !page.is_leaf() {

@@ -1,4 +1,4 @@
-//! A table in memory that replaces the search in an append-only bucket whose keys are 16-byte numbers.
+//! A table in memory that replaces the search in an append-only bucket whose keys are 16-byte numbers: `revisions` or `runs`.
 //!
 //! A search in the tree misses the CPU cache several times in a row. The table usually leads from a number to its span
 //! with two or four loads. It lists only spans in the file, and after `None` the caller searches the tree.
@@ -22,7 +22,7 @@
 //! writing cost nothing more. The read that adds the last leaf also packs the table, about 32 bytes for each span.
 //!
 //! Without the table, gets through the library take 15 % more CPU time, and ranges of 20 keys 36 %, while the values
-//! are in the history. It saves nothing for values that the sweep has copied to the base.
+//! are in the history. For those in the base it saves a seventh of a get.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -37,6 +37,7 @@ use crate::btree::Weight;
 use crate::btree::page::{Checksum, FileSpan};
 use crate::error::Error;
 use crate::mmap::{FilePage, prefetch_line};
+use crate::schema::{self, Bucket};
 use crate::thresholds::MISSES_PER_LEAF;
 
 /// Limits a table to about 32 MiB. That covers at least 16 GiB of history, or 4 GiB in extents of one page.
@@ -328,6 +329,41 @@ impl Builder {
 }
 
 /// The tables of one view.
+#[derive(Debug, Default)]
+pub(crate) struct ViewSpanTables {
+    revisions: SpanTables,
+    runs: SpanTables,
+}
+
+impl ViewSpanTables {
+    #[inline]
+    pub(in crate::btree) fn of(&self, bucket: Bucket) -> Option<&SpanTables> {
+        match bucket {
+            schema::REVISIONS => Some(&self.revisions),
+            schema::RUNS => Some(&self.runs),
+            _ => None,
+        }
+    }
+
+    /// The tables of the next view.
+    pub(in crate::btree) fn successor(&self) -> ViewSpanTables {
+        ViewSpanTables { revisions: self.revisions.successor(), runs: self.runs.successor() }
+    }
+
+    /// The writer calls this on its newest view, for each span in the file that the next view lacks. A deleted run needs
+    /// no call, because no later view asks for its keys.
+    pub(in crate::btree) fn retire(&self, bucket: Bucket, span: FileSpan) {
+        self.of(bucket).inspect(|tables| tables.retire(span));
+    }
+
+    /// Like [`ViewSpanTables::retire`] for all spans.
+    pub(in crate::btree) fn invalidate(&self) {
+        self.revisions.invalidate();
+        self.runs.invalidate();
+    }
+}
+
+/// The tables of one bucket in one view.
 #[derive(Default)]
 pub(crate) struct SpanTables {
     cache: Arc<SpanCache>,
@@ -343,8 +379,7 @@ impl std::fmt::Debug for SpanTables {
 }
 
 impl SpanTables {
-    /// The tables of the next view.
-    pub(in crate::btree) fn successor(&self) -> SpanTables {
+    fn successor(&self) -> SpanTables {
         if self.cache.is_invalid.load(Ordering::Relaxed) {
             return SpanTables::default();
         }
@@ -352,8 +387,7 @@ impl SpanTables {
         SpanTables { inherited: cache.newest.load_full(), cache, later: OnceLock::new() }
     }
 
-    /// The writer calls this on its newest view, for each span in the file that the next view lacks.
-    pub(in crate::btree) fn retire(&self, span: FileSpan) {
+    fn retire(&self, span: FileSpan) {
         let cache = &*self.cache;
         let count = cache.retired_count.fetch_add(1, Ordering::Relaxed) + 1;
         let max_by_spans = cache.known_spans.load(Ordering::Relaxed) / MAX_RETIRED_DIVISOR;
@@ -365,8 +399,7 @@ impl SpanTables {
         }
     }
 
-    /// Like [`SpanTables::retire`] for all spans.
-    pub(in crate::btree) fn invalidate(&self) {
+    fn invalidate(&self) {
         self.cache.is_invalid.store(true, Ordering::Relaxed);
     }
 
@@ -380,9 +413,9 @@ impl SpanTables {
         self.later.get().or(self.inherited.as_ref()).map(Arc::as_ref)
     }
 
-    /// Counts searches that found a span in the file, and continues the next table when that is due. `bucket` belongs
-    /// to the view of `epoch`.
-    pub(in crate::btree) fn count_misses(&self, misses: usize, bucket: BucketView<'_>, epoch: u64) {
+    /// Counts searches that found a span in the file, and continues the next table when that is due.
+    pub(in crate::btree) fn count_misses(&self, misses: usize, bucket: BucketView<'_>) {
+        let epoch = bucket.epoch;
         let is_full = |table: &SpanTable| table.entries.len() >= MAX_ENTRIES;
         if self.later.get().is_some() || self.table().is_some_and(is_full) {
             return;

@@ -441,7 +441,7 @@ impl Tree {
                 tree.pages.retire_file_pages(span.range(), generation);
                 Ok(())
             }
-            SpanRef::Arena(_) => tree.retire_span(span),
+            SpanRef::Arena(_) => tree.retire_span(bucket, span),
         })?;
         Ok(())
     }

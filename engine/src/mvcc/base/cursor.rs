@@ -7,12 +7,15 @@ use std::ops::Range;
 
 use base::thresholds::crossed;
 
+use super::Numbers;
 use super::entry::Entry;
-use super::partition::{Partition, RunInfo};
-use super::run::{Place, Run};
+use super::partition::RunInfo;
+use super::range_table::TableCursor;
+use super::run::{KeyHash, Place, Run};
 use crate::btree::{BucketView, Direction};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
+use crate::mvcc::read::key_state::KeyState;
 use crate::mvcc::{Contents, KeyRange};
 use crate::schema;
 use crate::thresholds::SCAN_PAGES;
@@ -21,23 +24,48 @@ use crate::thresholds::SCAN_PAGES;
 /// request to the device costs as much as several further pages.
 const READ_AHEAD_KEYS: u64 = 16;
 
-/// The merged entries of the runs, one partition after another. They include tombstones.
+/// The merged entries of the runs, one partition after another.
 pub(in crate::mvcc) struct BaseCursor<'v> {
     /// It is not [`End::Single`].
     range: KeyRange,
     direction: Direction,
-    /// `None` before the first step.
-    partition: Option<Partition<'v>>,
+    tombstones: Tombstones,
+    /// The start and the end of the current partition. `None` before the first step.
+    partition: Option<(&'v [u8], Option<&'v [u8]>)>,
     /// The runs of the partition that have entries left, newest first.
     runs: Vec<RunCursor<'v>>,
+    /// Used instead of `runs` if the partition has a table.
+    table: Option<TableCursor<'v>>,
     next: Option<Entry<'v>>,
     is_finished: bool,
 }
 
+/// Whether a cursor must return the entries of deleted keys. The table of a partition lacks them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::mvcc) enum Tombstones {
+    Needed,
+    Optional,
+}
+
 impl<'v> BaseCursor<'v> {
-    pub(in crate::mvcc) fn new(range: KeyRange, direction: Direction) -> BaseCursor<'v> {
-        let is_finished = range.is_empty();
-        BaseCursor { range, direction, partition: None, runs: Vec::new(), next: None, is_finished }
+    #[inline]
+    pub(in crate::mvcc) fn new(range: KeyRange, direction: Direction, tombstones: Tombstones) -> Self {
+        BaseCursor {
+            is_finished: range.is_empty(),
+            range,
+            direction,
+            tombstones,
+            partition: None,
+            runs: Vec::new(),
+            table: None,
+            next: None,
+        }
+    }
+
+    /// Begins to load the first entries, if a table says where they are. Call it before the first step.
+    #[inline]
+    pub(in crate::mvcc) fn open(&mut self, contents: &Contents<'v>) -> Result<(), Error> {
+        if self.is_finished { Ok(()) } else { self.enter_next_partition(contents) }
     }
 
     /// Whether [`BaseCursor::peek`] would go on to another page.
@@ -57,10 +85,7 @@ impl<'v> BaseCursor<'v> {
         while self.next.is_none() && !self.is_finished {
             match self.take_from_runs(contents)? {
                 Some(entry) => {
-                    self.is_finished = match self.direction {
-                        Direction::Forward => self.range.end_key().is_some_and(|end| entry.key >= end),
-                        Direction::Back => entry.key < &self.range.start[..],
-                    };
+                    self.is_finished = is_beyond(&self.range, self.direction, entry.key);
                     self.next = (!self.is_finished).then_some(entry);
                 }
                 None => self.enter_next_partition(contents)?,
@@ -72,10 +97,46 @@ impl<'v> BaseCursor<'v> {
         Ok(self.next)
     }
 
+    /// Like [`BaseCursor::peek`] and [`BaseCursor::advance`] for up to `count` entries before `limit`, without their
+    /// copies in between. It passes only entries of a table that need no joining, and so may pass none.
+    #[inline]
+    pub(in crate::mvcc) fn take_listed(
+        &mut self,
+        contents: &Contents<'v>,
+        limit: Option<&[u8]>,
+        count: usize,
+        mut add: impl FnMut(&'v [u8], KeyState<'v>),
+    ) -> Result<(), Error> {
+        let Some(table) = self.table.as_mut().filter(|_| self.next.is_none() && !self.is_finished) else {
+            return Ok(());
+        };
+        let (direction, range) = (self.direction, &self.range);
+        table.settle(contents, bound_of(range, direction).unwrap_or_default())?;
+        for _ in 0..count {
+            let Some(entry) = table.next(contents)? else { break };
+            let is_before_limit = limit.is_none_or(|limit| direction.order(entry.key, limit).is_lt());
+            if !is_before_limit || is_beyond(range, direction, entry.key) || entry.is_blind() {
+                table.step_back();
+                break;
+            }
+            if let Some(found) = entry.state()? {
+                add(entry.key, found);
+            }
+        }
+        Ok(())
+    }
+
     /// The first key of the runs, with the entries of all that have it joined.
     #[inline]
     fn take_from_runs(&mut self, contents: &Contents<'v>) -> Result<Option<Entry<'v>>, Error> {
         let direction = self.direction;
+        if let Some(table) = &mut self.table {
+            table.settle(contents, bound_of(&self.range, direction).unwrap_or_default())?;
+            return match table.next(contents)? {
+                Some(entry) if entry.is_blind() => contents.base_entry(entry.key, Numbers::Exact),
+                entry => Ok(entry),
+            };
+        }
         if let [run] = &mut self.runs[..] {
             run.load(contents, direction)?;
             return Ok(run.entry.take());
@@ -101,28 +162,40 @@ impl<'v> BaseCursor<'v> {
 
     fn enter_next_partition(&mut self, contents: &Contents<'v>) -> Result<(), Error> {
         let (start, end) = (&self.range.start[..], self.range.end_key());
-        let partition = match (self.direction, self.partition) {
-            (Direction::Forward, None) => Some(contents.partition_of(start)?),
-            (Direction::Forward, Some(last)) => match last.end {
-                Some(next) if end.is_none_or(|end| next < end) => Some(contents.partition_of(next)?),
-                _ => None,
-            },
-            (Direction::Back, None) => contents.partition_before(end)?,
-            (Direction::Back, Some(last)) if last.start > start => {
-                contents.partition_before(Some(last.start))?
+        let (direction, bound) = (self.direction, bound_of(&self.range, self.direction));
+        let edge = match (direction, self.partition) {
+            (_, None) => bound,
+            (Direction::Forward, Some((_, Some(next)))) if end.is_none_or(|end| next < end) => Some(next),
+            (Direction::Back, Some((last_start, _))) if last_start > start => Some(last_start),
+            (_, Some(_)) => {
+                self.is_finished = true;
+                return Ok(());
             }
-            (Direction::Back, Some(_)) => None,
+        };
+
+        let may_use_table = self.tombstones == Tombstones::Optional;
+        if may_use_table && let Some(listed) = contents.listed_partition(edge, direction) {
+            let bound = bound.filter(|bound| self.partition.is_none() && Some(*bound) != listed.end);
+            let table =
+                self.table.insert(TableCursor::near(contents, (listed.table, listed.runs), bound, direction));
+            contents.note_delta_pages(table.sample(), listed.runs.len().saturating_sub(1));
+            self.runs.clear();
+            self.partition = Some((listed.start, listed.end));
+            return Ok(());
+        }
+
+        let partition = match direction {
+            Direction::Forward => Some(contents.partition_of(edge.unwrap_or_default())?),
+            Direction::Back => contents.partition_before(edge)?,
         };
         let Some(partition) = partition else {
             self.is_finished = true;
             return Ok(());
         };
-
-        let bound = if self.direction == Direction::Forward { Some(start) } else { end };
         let keys = partition.runs().map(|run| run.entries).max().unwrap_or(0);
-        let seek = |contents: Contents<'v>, run| RunCursor::at(&contents, run, keys, bound, self.direction);
+        let seek = |contents: Contents<'v>, run| RunCursor::at(&contents, run, keys, bound, direction);
         if partition.has_deltas() {
-            contents.note_delta_pages(bound.unwrap_or_default(), partition.runs().len() - 1);
+            contents.note_delta_pages(KeyHash::of(bound.unwrap_or_default()).0, partition.runs().len() - 1);
             if contents.is_cold() {
                 // The first reads of all runs are in flight together.
                 contents
@@ -130,8 +203,24 @@ impl<'v> BaseCursor<'v> {
             }
         }
         self.runs = partition.runs().rev().map(|run| seek(*contents, run)).collect::<Result<_, _>>()?;
-        self.partition = Some(partition);
+        self.table = None;
+        self.partition = Some((partition.start, partition.end));
         Ok(())
+    }
+}
+
+/// The side of the range at which a cursor begins.
+#[inline]
+fn bound_of(range: &KeyRange, direction: Direction) -> Option<&[u8]> {
+    if direction == Direction::Forward { Some(&range.start) } else { range.end_key() }
+}
+
+/// Whether a cursor has left the range at `key`.
+#[inline]
+fn is_beyond(range: &KeyRange, direction: Direction, key: &[u8]) -> bool {
+    match direction {
+        Direction::Forward => range.end_key().is_some_and(|end| key >= end),
+        Direction::Back => key < &range.start[..],
     }
 }
 
@@ -200,6 +289,7 @@ impl<'v> RunCursor<'v> {
         if self.entry.is_some() {
             return Ok(());
         }
+        crate::work::on_entry();
         let bucket = contents.bucket(schema::RUNS);
         match direction {
             Direction::Forward => self.load_next(contents, &bucket),

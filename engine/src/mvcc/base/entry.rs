@@ -89,7 +89,7 @@ impl<'a> Entry<'a> {
     }
 
     /// `None` if the bytes are malformed, or end within the key. If they end later, only the key is valid.
-    #[inline]
+    #[inline(always)]
     pub(super) fn decode(bytes: &'a [u8]) -> Option<Entry<'a>> {
         let (&flags, mut rest) = bytes.split_first().filter(|(flags, _)| **flags & OLDER != 0)?;
         varint::take(&mut rest)?;
@@ -206,7 +206,7 @@ impl<'a> Entry<'a> {
         Head { create, modified: event.modified, sub: self.sub, version, lease: event.lease }
     }
 
-    #[inline]
+    #[inline(always)]
     fn parse(&self) -> Result<KeyValue<'a>, Error> {
         KeyValue::parse(self.event).filter(|event| event.modified >= 0).ok_or_else(|| self.malformed())
     }
@@ -217,7 +217,7 @@ impl<'a> Entry<'a> {
     }
 
     /// `None` for a tombstone. No layer below may have the key.
-    #[inline]
+    #[inline(always)]
     pub(in crate::mvcc) fn state(&self) -> Result<Option<KeyState<'a>>, Error> {
         if self.is_tombstone() {
             return Ok(None);
@@ -226,7 +226,7 @@ impl<'a> Entry<'a> {
         let stored = match self.numbers {
             _ if self.flags & KEPT != 0 => Stored::Kept,
             Some(_) => Stored::Renumbered(self.event),
-            None => Stored::of(self.event, event.is_compressed),
+            None => Stored::of(self.event, event.value, event.is_compressed),
         };
         Ok(Some(KeyState { head: self.head_of(&event), stored, is_first: false }))
     }

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
-use super::cursor::BaseCursor;
+use super::cursor::{BaseCursor, Tombstones};
 use super::entry::Entry;
 use super::partition::{NewPartition, Partition, RunInfo, malformed_partition};
 use super::run::{PAGE_NUMBER_BITS, Run, decode_part, index_key, malformed_run};
@@ -31,7 +31,7 @@ impl<'v> Contents<'v> {
     ) -> Result<ControlFlow<()>, Error> {
         let range = range.half_open();
         let tree_range = self.tree_range_of(&range)?;
-        let mut entries = BaseCursor::new(range, Direction::Forward);
+        let mut entries = BaseCursor::new(range, Direction::Forward, Tombstones::Needed);
         let mut heads = self.cursor(schema::KEYS);
         let mut has_head = heads.seek(&tree_range.start)?;
         loop {

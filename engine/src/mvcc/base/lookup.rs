@@ -79,8 +79,13 @@ impl<'v> Contents<'v> {
 
     /// Loads the slots and the entries of these keys into the CPU's cache, with their misses overlapping.
     pub(in crate::mvcc) fn prefetch_entries(&self, keys: &[&[u8]]) {
-        let probes = keys.iter().filter_map(|key| Some((*key, self.probe_if_ready(key)?)));
-        let probes = Vec::from_iter(probes.inspect(|(_, probe)| probe.prefetch()));
+        self.prefetch_probed(&Vec::from_iter(keys.iter().map(|key| (*key, self.probe_if_ready(key)))));
+    }
+
+    /// The same, with the result of [`Contents::probe`] for each key.
+    pub(in crate::mvcc) fn prefetch_probed(&self, probes: &[(&[u8], Option<Probe<'v>>)]) {
+        let probes = || probes.iter().filter_map(|(key, probe)| Some((*key, (*probe)?)));
+        probes().for_each(|(_, probe)| probe.prefetch());
         let bucket = self.trusting().bucket(schema::RUNS);
         let bytes_of = |(key, probe): (&[u8], Probe<'v>)| {
             let mut runs = probe.runs().filter(|_| !probe.may_have_head(key));
@@ -90,7 +95,7 @@ impl<'v> Contents<'v> {
             Some(likely_entry(run, rest))
         };
         // The misses of the TLB overlap only in a short loop.
-        Vec::from_iter(probes.into_iter().filter_map(bytes_of)).into_iter().for_each(prefetch);
+        Vec::from_iter(probes().filter_map(bytes_of)).into_iter().for_each(prefetch);
     }
 }
 
@@ -107,12 +112,12 @@ fn find_slot<'v>(
 }
 
 #[inline]
-fn likely_entry<'v>(run: &TableOfRun, rest: &'v [u8]) -> &'v [u8] {
+pub(super) fn likely_entry<'v>(run: &TableOfRun, rest: &'v [u8]) -> &'v [u8] {
     &rest[..rest.len().min(run.entry_bytes).min(MAX_PREFETCHED_BYTES)]
 }
 
 /// The entry of a slot, verified by the slot's checksum.
-#[inline]
+#[inline(always)]
 fn entry_of_slot<'v>(bucket: &BucketView<'v>, run: &TableOfRun, slot: Slot) -> Result<Entry<'v>, Unusable> {
     let (part, offset, rest) = find_slot(bucket, run, slot).map_err(|_| Unusable::Changed)?;
     let may_touch = |len| bucket.pager.may_touch(part.value, offset..offset + len, bucket.context);
@@ -177,11 +182,9 @@ impl<'v> Contents<'v> {
 
     /// Notes that a get in the sample has asked this many deltas.
     fn note_deltas(&self, deltas: usize) {
-        if self.is_trusting() {
-            // Beyond the memory, a fold would take the device from the gets and save them no read. They only say that
-            // the store is not idle.
-            let filter_bytes = if self.exceeds_memory() { 1 } else { CACHED_READ_BYTES };
-            self.note_scattered_read(deltas as u64 * filter_bytes * SAMPLED_READS);
+        // Beyond the memory, a fold would take the device from the gets and save them no read.
+        if self.is_trusting() && !self.exceeds_memory() {
+            self.note_scattered_read(deltas as u64 * CACHED_READ_BYTES * SAMPLED_READS);
         }
     }
 
@@ -227,7 +230,7 @@ impl<'v> Contents<'v> {
         let Some(older) = older.filter(|older| !older.is_tombstone()) else { return Ok(blind) };
         let stored = match blind.stored {
             Stored::At(location) => Stored::Renumbered(self.event(key, &blind.head, location)?.bytes),
-            Stored::Event(event) | Stored::Compressed(event) => Stored::Renumbered(event),
+            Stored::Event(event, _) | Stored::Compressed(event) => Stored::Renumbered(event),
             other @ (Stored::Renumbered(_) | Stored::Kept) => other,
         };
         Ok(KeyState { head: older.continued_by(blind.head)?, stored, is_first: false })
@@ -267,9 +270,9 @@ impl<'v> Contents<'v> {
         })
     }
 
-    /// Notes that a read has paid for `pages` pages of deltas.
-    pub(super) fn note_delta_pages(&self, key: &[u8], pages: usize) {
-        if KeyHash::of(key).0.is_multiple_of(SAMPLED_READS) {
+    /// Notes that a read has paid for `pages` pages of deltas. `sample` is an arbitrary number.
+    pub(super) fn note_delta_pages(&self, sample: u64, pages: usize) {
+        if pages > 0 && sample.is_multiple_of(SAMPLED_READS) {
             let page_bytes = if self.is_cold() { PAGE_BYTES as u64 } else { CACHED_READ_BYTES };
             self.note_scattered_read(pages as u64 * page_bytes * SAMPLED_READS);
         }

@@ -41,7 +41,7 @@
 //! |---|---|
 //! | `entry`, `run`, `partition` | the formats, and reading them |
 //! | `lookup`, `cursor`, `count` | gets, ranges and counts |
-//! | `tables`, `run_table` | the hash tables in memory, which serve most gets |
+//! | `tables`, `run_table`, `range_table`, `key_hints` | the tables in memory, which serve most gets and ranges |
 //! | `deleted` | passing many deleted keys at once |
 //! | `young`, `step` | a step, on any thread |
 //! | `sweep`, `install`, `extents` | the writer's part: choosing a step, storing its result, deleting extents |
@@ -62,11 +62,13 @@ pub(super) mod entry;
 mod extents;
 mod install;
 mod invariants;
+mod key_hints;
 pub(super) mod layers;
 mod load;
 mod lookup;
 mod partition;
 mod range_sizes;
+mod range_table;
 mod rewrite;
 mod room;
 mod run;
@@ -87,6 +89,7 @@ pub(super) use room::copied_key_bytes;
 pub use step::{SweepStep, Swept};
 pub use sweep::BaseShape;
 pub(crate) use sweep::{Sweep, SweepPace, SweepPurpose};
+pub(super) use tables::Probe;
 pub(crate) use tables::{Tables, WorkingTables};
 
 use crate::mvcc::Revision;

@@ -8,7 +8,7 @@
 //! | an entry that a record *at* the compact revision hides, which the sweep does not move yet | it loses its value |
 //! | the key of a partition | it becomes the start of the partition's first key |
 
-use super::cursor::BaseCursor;
+use super::cursor::{BaseCursor, Tombstones};
 use super::entry::Entry;
 use super::partition::{NewPartition, Partition};
 use super::step::{Output, Plan, StepBuffers};
@@ -83,7 +83,8 @@ impl Plan {
         let young = &mut buffers.young;
         young.clear();
         let mut next = self.bounds().1.map(<[u8]>::to_vec);
-        let mut entries = BaseCursor::new(KeyRange::between(from, next.as_deref()), Direction::Forward);
+        let mut entries =
+            BaseCursor::new(KeyRange::between(from, next.as_deref()), Direction::Forward, Tombstones::Needed);
         let mut event = Vec::new();
         while let Some(entry) = entries.peek(contents)? {
             entries.advance();

@@ -91,10 +91,9 @@ impl KeyHash {
     }
 }
 
-/// The first four bytes, padded with zeros. Where these numbers differ, they have the order of the keys.
 #[inline]
 fn first_bytes(key: &[u8]) -> u32 {
-    u32::from_be_bytes(std::array::from_fn(|index| key.get(index).copied().unwrap_or(0)))
+    u32::from_be_bytes(super::key_hints::first_bytes(key))
 }
 
 /// The last step of SplitMix64.
@@ -216,9 +215,9 @@ impl<'v> Part<'v> {
     /// The part of the run `id` that has this position.
     #[inline]
     pub(super) fn find(bucket: &BucketView<'v>, id: u64, position: usize) -> Result<Part<'v>, Error> {
-        let part = bucket.floor(part_key(id, position / PAGE_BYTES))?.and_then(|found| {
-            let first_page = found.number()?.checked_sub(part_key(id, 0))?;
-            Some(Part { first_page: u32::try_from(first_page).ok()? as usize, value: found.value() })
+        let part = bucket.floor_value(part_key(id, position / PAGE_BYTES))?.and_then(|(key, value)| {
+            let first_page = key.checked_sub(part_key(id, 0))?;
+            Some(Part { first_page: u32::try_from(first_page).ok()? as usize, value })
         });
         part.filter(|part| part.positions().contains(&position)).ok_or_else(|| malformed_run(id))
     }
@@ -298,8 +297,8 @@ impl<'v> Contents<'v> {
     #[inline]
     fn run_in(&self, id: u64, index_reader: &Contents<'v>) -> Result<Run<'v>, Error> {
         let bucket = self.bucket(schema::RUNS);
-        let found = bucket.floor(index_key(id))?.filter(|found| found.number() == Some(index_key(id)));
-        let value = found.ok_or_else(|| malformed_run(id))?.value();
+        let found = bucket.floor_value(index_key(id))?.filter(|(key, _)| *key == index_key(id));
+        let (_, value) = found.ok_or_else(|| malformed_run(id))?;
         let index = index_reader.value(value)?;
         #[cfg(any(test, feature = "testing"))]
         if let Value::Span(crate::btree::SpanRef::File(span)) = value {

@@ -65,10 +65,36 @@ pub(super) struct TableMemory {
 }
 
 impl TableMemory {
-    /// Whether there is room for tables with this many entries.
+    /// Whether there is room for tables with about this many entries.
     #[inline]
     pub(super) fn has_room(&self, entries: usize) -> bool {
         self.used_bytes.load(Relaxed) + slots_for(entries) * size_of::<Slot>() <= self.max_bytes.load(Relaxed)
+    }
+
+    /// The same for a table of ranges. The last third of the memory is left to gets, which gain more by it.
+    #[inline]
+    pub(super) fn has_room_for_ranges(&self, entries: usize) -> bool {
+        self.used_bytes.load(Relaxed) + slots_for(entries) * size_of::<Slot>()
+            <= self.max_bytes.load(Relaxed) / 3 * 2
+    }
+
+    /// `None` if there is no room.
+    pub(super) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
+        let with_table = |used: usize| Some(used + bytes).filter(|sum| *sum <= self.max_bytes.load(Relaxed));
+        self.used_bytes.try_update(Relaxed, Relaxed, with_table).ok()?;
+        Some(Reservation { bytes, memory: Arc::clone(self) })
+    }
+}
+
+/// The share of one table in the [`TableMemory`].
+pub(super) struct Reservation {
+    bytes: usize,
+    memory: Arc<TableMemory>,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.memory.used_bytes.fetch_sub(self.bytes, Relaxed);
     }
 }
 
@@ -82,6 +108,23 @@ fn slots_for(entries: usize) -> usize {
 pub(super) struct Slot(u64);
 
 impl Slot {
+    pub(super) const EMPTY: Slot = Slot(0);
+
+    /// The slot of an encoded entry. `None` if its run is too long for a table.
+    #[inline]
+    pub(super) fn new(entry: &[u8], position: usize, tag: u8) -> Option<Slot> {
+        if position >= MAX_TABLE_RUN_BYTES.get() {
+            return None;
+        }
+        let checksum = hash_of(entry) >> CHECKSUM_SHIFT << CHECKSUM_SHIFT;
+        Some(Slot(checksum | u64::from(tag) << TAG_SHIFT | position as u64))
+    }
+
+    #[inline]
+    pub(super) fn tag(self) -> u8 {
+        (self.0 >> TAG_SHIFT) as u8
+    }
+
     #[inline]
     pub(super) fn position(self) -> usize {
         self.0 as usize % (1 << TAG_SHIFT)
@@ -96,34 +139,30 @@ impl Slot {
 
 pub(super) struct RunTable {
     slots: Box<[Slot]>,
-    memory: Arc<TableMemory>,
+    _reservation: Reservation,
 }
 
 impl RunTable {
     /// A table for exactly this many entries. `None` if the memory has no room for it.
     pub(super) fn new(entries: usize, memory: &Arc<TableMemory>) -> Option<RunTable> {
-        let bytes = slots_for(entries) * size_of::<Slot>();
-        let with_table =
-            |used: usize| Some(used + bytes).filter(|sum| *sum <= memory.max_bytes.load(Relaxed));
-        memory.used_bytes.try_update(Relaxed, Relaxed, with_table).ok()?;
-        Some(RunTable { slots: vec![Slot(0); slots_for(entries)].into(), memory: Arc::clone(memory) })
+        let _reservation = memory.reserve(slots_for(entries) * size_of::<Slot>())?;
+        Some(RunTable { slots: vec![Slot::EMPTY; slots_for(entries)].into(), _reservation })
     }
 
     /// Adds the encoded entry of `key`. Returns false if the run is too long for a table.
     #[inline]
     #[must_use]
     pub(super) fn add(&mut self, key: &[u8], entry: &[u8], position: usize) -> bool {
-        if position >= MAX_TABLE_RUN_BYTES.get() {
+        let hash = TableHash::of(key);
+        let Some(slot) = Slot::new(entry, position, hash.tag()) else {
             crossed!(MAX_TABLE_RUN_BYTES, return true);
             return false;
-        }
-        let hash = TableHash::of(key);
+        };
         let mut index = hash.index_below(self.slots.len());
         while self.slots[index].0 != 0 {
             index = self.after(index);
         }
-        let checksum = hash_of(entry) >> CHECKSUM_SHIFT << CHECKSUM_SHIFT;
-        self.slots[index] = Slot(checksum | u64::from(hash.tag()) << TAG_SHIFT | position as u64);
+        self.slots[index] = slot;
         true
     }
 
@@ -146,17 +185,11 @@ impl RunTable {
             index = self.after(index);
             (slot.0 != 0).then_some(slot)
         };
-        std::iter::from_fn(next).filter(move |slot| (slot.0 >> TAG_SHIFT) as u8 == hash.tag())
+        std::iter::from_fn(next).filter(move |slot| slot.tag() == hash.tag())
     }
 }
 
-impl Drop for RunTable {
-    fn drop(&mut self) {
-        self.memory.used_bytes.fetch_sub(size_of_val(&*self.slots), Relaxed);
-    }
-}
-
-impl Contents<'_> {
+impl<'v> Contents<'v> {
     /// Reads a whole run for its table. `None` if it cannot have one.
     pub(super) fn read_table(
         &self,
@@ -164,22 +197,45 @@ impl Contents<'_> {
         memory: &Arc<TableMemory>,
     ) -> Result<Option<RunTable>, Error> {
         let Some(mut table) = RunTable::new(info.entries as usize, memory) else { return Ok(None) };
+        if !self
+            .visit_unverified_entries(info, |entry, bytes, position| table.add(entry.key, bytes, position))?
+        {
+            return Ok(None);
+        }
+        // The slots vouch for these bytes from now on, so they are verified after they were hashed.
+        self.verify_run(info.id)?;
+        Ok(Some(table))
+    }
+
+    /// Passes each entry of a run, its bytes and its position to `visit`. Returns false if that does. The caller must
+    /// call [`Contents::verify_run`] afterward.
+    pub(super) fn visit_unverified_entries(
+        &self,
+        info: &RunInfo,
+        mut visit: impl FnMut(Entry<'v>, &'v [u8], usize) -> bool,
+    ) -> Result<bool, Error> {
         let mut run = self.run(info.id)?;
         let mut missing = info.entries;
         for part in run.parts(&self.bucket(schema::RUNS))? {
             let start = part.positions().start;
             let bytes = run.whole_part(&self.trusting().bucket(schema::RUNS), part)?;
             for range in entry_ranges(info.id, bytes) {
+                crate::work::on_entry();
                 let range = range?;
                 let entry = Entry::decode(&bytes[range.clone()]).ok_or_else(|| malformed_run(info.id))?;
                 missing = missing.checked_sub(1).ok_or_else(|| malformed_run(info.id))?;
-                if !table.add(entry.key, &bytes[range.clone()], start + range.start) {
-                    return Ok(None);
+                if !visit(entry, &bytes[range.clone()], start + range.start) {
+                    return Ok(false);
                 }
             }
-            // The slots vouch for these bytes from now on, so they are verified after they were hashed.
-            run.whole_part(&self.verifying().bucket(schema::RUNS), part)?;
         }
-        if missing > 0 { Err(malformed_run(info.id)) } else { Ok(Some(table)) }
+        if missing > 0 { Err(malformed_run(info.id)) } else { Ok(true) }
+    }
+
+    /// Verifies all pages of a run anew.
+    pub(super) fn verify_run(&self, id: u64) -> Result<(), Error> {
+        let contents = self.verifying();
+        let (mut run, bucket) = (contents.run(id)?, contents.bucket(schema::RUNS));
+        run.parts(&bucket)?.into_iter().try_for_each(|part| run.whole_part(&bucket, part).map(drop))
     }
 }

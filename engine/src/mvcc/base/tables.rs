@@ -1,4 +1,5 @@
-//! The partitions of one state, with the hash tables of their runs (`run_table.rs`). They are only in memory.
+//! The partitions of one state, with the hash tables of their runs (`run_table.rs`) and their tables for ranges
+//! (`range_table.rs`). They are only in memory.
 //!
 //! Each view has the [`Tables`] of its own partitions. A step of the sweep replaces those that it changes, so nothing is
 //! ever invalidated. A store whose base exceeds the memory has none.
@@ -11,6 +12,8 @@
 //! A partition is *ready* when it has all its tables and its filter. Until then lookups use the indexes of the runs. The
 //! lookup that has saved up for it builds what is missing, on whichever thread it runs. If a step replaces a ready
 //! partition, it builds the tables of its runs itself. So a partition that nobody asks takes neither time nor memory.
+//!
+//! Ranges save up for their table in the same way, and do so again after each step.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -18,15 +21,17 @@ use std::sync::{Arc, OnceLock};
 
 use base::thresholds::crossed;
 
+use super::key_hints::KeyHints;
 use super::partition::{Partition, RunInfo};
+use super::range_table::{MAX_RUNS, RangeTable};
 use super::run_table::{RunTable, TableHash, TableMemory};
+use crate::btree::Direction;
 use crate::error::Error;
 use crate::mmap::prefetch_line;
-use crate::mvcc::layout::long_keys::{common_bytes, is_long};
+use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::{Contents, Working};
-use crate::schema;
-use crate::short_bytes::strip_prefix;
-use crate::thresholds::BUILT_ENTRIES_PER_LOOKUP;
+use crate::thresholds::{BUILT_ENTRIES_PER_LOOKUP, LISTED_ENTRIES_PER_RANGE};
+use crate::{schema, work};
 
 /// The filter has this many bits for each entry. With a head for every fourth key, it errs once in fifty times.
 const FILTER_BITS_PER_ENTRY: usize = 4;
@@ -57,6 +62,9 @@ pub(super) struct PartitionTables {
     lookups: AtomicUsize,
     is_building: AtomicBool,
     start: Box<[u8]>,
+    range_table: OnceLock<RangeTable>,
+    /// The ranges that had to do without it.
+    ranges: AtomicUsize,
 }
 
 impl PartitionTables {
@@ -73,6 +81,8 @@ impl PartitionTables {
             is_building: AtomicBool::new(false),
             start: partition.start.into(),
             runs: partition.runs().rev().map(of_run).collect(),
+            range_table: OnceLock::new(),
+            ranges: AtomicUsize::new(0),
         }
     }
 
@@ -138,32 +148,23 @@ impl<'v> Probe<'v> {
 #[derive(Clone)]
 pub(crate) struct Tables {
     partitions: Vec<Arc<PartitionTables>>,
-    /// The starts of all partitions but the first begin with the prefix. `hints` has their next eight bytes.
-    prefix: Vec<u8>,
-    hints: Vec<u64>,
+    /// For the starts of all partitions but the first.
+    hints: KeyHints,
     memory: Arc<TableMemory>,
 }
 
-/// Where these numbers differ, they have the order of the keys.
-#[inline]
-fn hint_of(suffix: &[u8]) -> u64 {
-    let padded = || std::array::from_fn(|index| suffix.get(index).copied().unwrap_or(0));
-    u64::from_be_bytes(suffix.first_chunk().copied().unwrap_or_else(padded))
+/// A partition with a table for ranges.
+pub(super) struct ListedPartition<'v> {
+    pub(super) start: &'v [u8],
+    pub(super) end: Option<&'v [u8]>,
+    pub(super) table: &'v RangeTable,
+    pub(super) runs: &'v [TableOfRun],
 }
 
 impl Tables {
     #[inline]
     fn index_of(&self, key: &[u8]) -> usize {
-        let Some(suffix) = strip_prefix(key, &self.prefix) else {
-            return if key < &self.prefix[..] { 0 } else { self.hints.len() };
-        };
-        let hint = hint_of(suffix);
-        let last = self.hints.partition_point(|other| *other <= hint);
-        if last == 0 || self.hints[last - 1] < hint {
-            return last;
-        }
-        let first = self.hints[..last].partition_point(|other| *other < hint);
-        first + self.partitions[first + 1..=last].partition_point(|partition| *partition.start <= *key)
+        self.hints.upper_bound(key, |index| &self.partitions[index + 1].start)
     }
 
     #[inline]
@@ -172,13 +173,7 @@ impl Tables {
     }
 
     fn update_hints(&mut self) {
-        let later = &self.partitions[1..];
-        self.prefix.clear();
-        if let (Some(first), Some(last)) = (later.first(), later.last()) {
-            self.prefix.extend_from_slice(&first.start[..common_bytes(&first.start, &last.start)]);
-        }
-        self.hints.clear();
-        self.hints.extend(later.iter().map(|partition| hint_of(&partition.start[self.prefix.len()..])));
+        self.hints = KeyHints::new(self.partitions.len() - 1, |index| &self.partitions[index + 1].start);
     }
 }
 
@@ -242,7 +237,7 @@ impl Working {
             Ok(())
         })?;
         let memory = Arc::clone(&self.tables.memory);
-        let mut tables = Tables { partitions, prefix: Vec::new(), hints: Vec::new(), memory };
+        let mut tables = Tables { partitions, hints: KeyHints::default(), memory };
         tables.update_hints();
         Ok(tables)
     }
@@ -306,7 +301,7 @@ impl<'v> Contents<'v> {
             return false;
         }
         // An error concerns bytes that this lookup may not need. The next attempt follows after as many lookups.
-        let is_ready = self.make_ready(partition, memory).unwrap_or(false);
+        let is_ready = work::for_later_reads(|| self.make_ready(partition, memory)).unwrap_or(false);
         partition.lookups.store(0, Relaxed);
         partition.is_building.store(is_ready, Relaxed);
         is_ready
@@ -314,8 +309,7 @@ impl<'v> Contents<'v> {
 
     #[cold]
     fn make_ready(&self, tables: &PartitionTables, memory: &Arc<TableMemory>) -> Result<bool, Error> {
-        let mut contents = self.verifying();
-        contents.mode.verifies_again = false;
+        let contents = self.verifying();
         let partition = contents.partition_of(&tables.start)?;
         for (run, info) in tables.runs.iter().zip(partition.runs().rev()) {
             if run.table.get().is_none() {
@@ -335,11 +329,64 @@ impl<'v> Contents<'v> {
                 tables.heads().iter().for_each(|word| word.store(u64::MAX, Relaxed));
                 break;
             }
+            work::on_entry();
             room -= 1;
             tables.add_head(TableHash::of(heads.key()));
             found = heads.next()?;
         }
         tables.is_ready.store(true, Release);
         Ok(true)
+    }
+}
+
+/// Ranges.
+impl<'v> Contents<'v> {
+    /// The partition with the first keys from `bound` on, or the last ones below it. `None` if its runs must be merged.
+    #[inline]
+    pub(super) fn listed_partition(
+        &self,
+        bound: Option<&[u8]>,
+        direction: Direction,
+    ) -> Option<ListedPartition<'v>> {
+        let tables = self.tables().filter(|_| self.may_touch_any_page())?;
+        let mut index = bound.map_or(tables.partitions.len() - 1, |bound| tables.index_of(bound));
+        if direction == Direction::Back && bound == Some(&tables.partitions[index].start) {
+            index = index.checked_sub(1)?;
+        }
+        let partition = &*tables.partitions[index];
+        let table = partition.range_table.get().or_else(|| self.count_range(partition, &tables.memory))?;
+        let end = tables.partitions.get(index + 1).map(|next| &*next.start);
+        Some(ListedPartition { start: &partition.start, end, table, runs: &partition.runs })
+    }
+
+    #[inline]
+    fn may_touch_any_page(&self) -> bool {
+        let bucket = self.bucket(schema::RUNS);
+        bucket.pager.may_touch_any_page(bucket.context)
+    }
+
+    /// Returns the table if it has built it.
+    #[inline(never)]
+    fn count_range(
+        &self,
+        partition: &'v PartitionTables,
+        memory: &Arc<TableMemory>,
+    ) -> Option<&'v RangeTable> {
+        // Neither the writer nor a server's network thread has the time for it.
+        let may_build = self.is_trusting_view() && self.mode.may_wait() && partition.runs.len() <= MAX_RUNS;
+        if !may_build || !memory.has_room_for_ranges(partition.entries) || self.is_cold() {
+            return None;
+        }
+        let bytes: usize = partition.runs.iter().map(|run| run.entries * run.entry_bytes).sum();
+        let work = partition.entries + bytes / BYTES_PER_BUILT_ENTRY;
+        // Only one thread gets this number.
+        if partition.ranges.fetch_add(1, Relaxed) != work / LISTED_ENTRIES_PER_RANGE.get() + 1 {
+            return None;
+        }
+        let contents = self.verifying();
+        let build = || contents.read_range_table(&contents.partition_of(&partition.start)?, memory);
+        // An error concerns bytes that this range may not need. The partition then has no table until its next step.
+        let table = work::for_later_reads(build).ok()??;
+        Some(partition.range_table.get_or_init(|| table))
     }
 }

@@ -127,7 +127,11 @@ fn keys_with_a_long_common_prefix_fill_many_partitions() {
                 Vec::from_iter(model.range(start.clone()..end.clone()).map(|(key, _)| key.clone()));
             let range = KeyRange::from_etcd(start.into(), end.into());
             assert_eq!(view.count(&range, 0).unwrap(), expected.len() as u64);
-            let mut cursor = super::cursor::BaseCursor::new(range, crate::btree::Direction::Back);
+            let mut cursor = super::cursor::BaseCursor::new(
+                range,
+                crate::btree::Direction::Back,
+                super::cursor::Tombstones::Needed,
+            );
             let mut found = Vec::new();
             while let Some(entry) = cursor.peek(&view.contents()).unwrap() {
                 cursor.advance();

@@ -54,7 +54,7 @@ impl<'v> Candidate<'v> {
     /// The newest record, if it has the checksum in its head.
     fn verified_record(&self) -> Result<Option<Record<'v>>, Error> {
         let Newest { head, location, .. } = self.newest;
-        let bytes = self.record.filter(|bytes| location.checksum == Some(crc32fast::hash(bytes)));
+        let bytes = self.record.filter(|bytes| location.is_of(bytes));
         bytes.map(|bytes| parse_record(head.revision(), bytes)).transpose()
     }
 

@@ -54,7 +54,7 @@ impl Contents<'_> {
     #[inline]
     fn cached_dictionary_span(&self, id: u64) -> Result<Option<SpanRef>, Error> {
         // In the writer's state, a dictionary can grow or move.
-        if self.trusted_txn().is_none() {
+        if !self.is_trusting_view() {
             return Ok(None);
         }
         let Some(DictionarySpans(slots)) = self.retained().dictionary_spans() else { return Ok(None) };

@@ -279,39 +279,28 @@ impl<'v> Contents<'v> {
     #[inline]
     pub(crate) fn retain_record(&self, record: StoredRecord<'v>) -> Result<&'v [u8], Error> {
         let Some(event) = CompressedEvent::of(record)? else { return Ok(record.event) };
-        self.retain(record.revision, &event, &mut LastDictionary::default())
+        let decompress =
+            |copy: &mut [u8]| self.decompress(record.revision, &event, &mut LastDictionary::default(), copy);
+        self.retained().get_or_insert(record.revision, event.plain_len(), decompress)
     }
 
-    /// Like [`Contents::retain_record`], but returns only the value, which must be compressed.
-    pub(crate) fn retain_value(
+    /// The value of a record, which must be compressed.
+    pub(crate) fn decompress_value(
         &self,
         record: StoredRecord<'v>,
         last: &mut LastDictionary<'v>,
-    ) -> Result<&'v [u8], Error> {
+    ) -> Result<Vec<u8>, Error> {
         let changed = || invalid(record.revision, "has changed while it was read");
         let event = CompressedEvent::of(record)?.ok_or_else(changed)?;
-        let plain = self.retain(record.revision, &event, last)?;
-        if plain.len() != event.plain_len() {
-            return Err(changed());
+        // Decompression reports a missing or corrupt dictionary.
+        if let Ok(Some(dictionary)) = last.get(self, event.dictionary) {
+            event.prefetch_sources(dictionary);
         }
-        let end = plain.len() - event.after.len();
-        Ok(&plain[end - event.value_len..end])
-    }
-
-    fn retain(
-        &self,
-        revision: Revision,
-        event: &CompressedEvent<'_>,
-        last: &mut LastDictionary<'v>,
-    ) -> Result<&'v [u8], Error> {
-        let decompress = |copy: &mut [u8]| {
-            // Decompression reports a missing or corrupt dictionary.
-            if let Ok(Some(dictionary)) = last.get(self, event.dictionary) {
-                event.prefetch_sources(dictionary);
-            }
-            self.decompress(revision, event, last, copy)
-        };
-        self.retained().get_or_insert(revision, event.plain_len(), decompress)
+        let mut plain = vec![0; event.plain_len()];
+        self.decompress(record.revision, &event, last, &mut plain)?;
+        plain.truncate(plain.len() - event.after.len());
+        plain.drain(..plain.len() - event.value_len);
+        Ok(plain)
     }
 
     fn decompress(

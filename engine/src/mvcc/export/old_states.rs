@@ -127,7 +127,7 @@ impl OldStates {
                 put_event(key, &state.head, b"", item);
                 return Ok(());
             }
-            Stored::Event(event) | Stored::Compressed(event) => event,
+            Stored::Event(event, _) | Stored::Compressed(event) => event,
             Stored::Renumbered(event) => {
                 contents.read_renumbered(StoredRecord { revision, event }, &state.head, buffer)?
             }

@@ -89,6 +89,19 @@ pub(crate) struct Location {
 }
 
 impl Location {
+    /// Whether `record` has the checksum.
+    #[inline]
+    pub(crate) fn is_of(self, record: &[u8]) -> bool {
+        self.checksum == Some(crc32fast::hash(record))
+    }
+
+    /// Whether the two records touch each other, if they are in the same extent.
+    #[inline]
+    pub(crate) fn is_beside(self, other: Location) -> bool {
+        let (own, other) = (self.in_records(), other.in_records());
+        own.end == other.start || other.end == own.start
+    }
+
     /// The byte range within the extent's records.
     #[inline]
     pub(crate) fn in_records(self) -> Range<usize> {

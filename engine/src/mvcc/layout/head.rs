@@ -243,6 +243,7 @@ impl Newest {
     /// Also returns the remaining bytes. `None` if the bytes are malformed.
     #[inline(always)]
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Newest, &[u8])> {
+        crate::work::on_entry();
         let (&flags, mut rest) = bytes.split_first()?;
         let deleted = flags & DELETED != 0;
         let modified = varint::take_i64(&mut rest)?;

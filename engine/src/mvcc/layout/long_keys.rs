@@ -190,9 +190,9 @@ impl<'v> Contents<'v> {
         let found = match stored {
             Stored::At(location) => {
                 let event = self.newest_event(&head, location)?;
-                event.map(|event| (Stored::of(event.bytes, event.is_compressed), event.key))
+                event.map(|event| (Stored::of(event.bytes, event.value, event.is_compressed), event.key))
             }
-            Stored::Event(event) | Stored::Compressed(event) | Stored::Renumbered(event) => {
+            Stored::Event(event, _) | Stored::Compressed(event) | Stored::Renumbered(event) => {
                 super::record::key_of(event).map(|key| (stored, key))
             }
             Stored::Kept => self.record(head.revision())?.key().map(|key| (stored, key)),

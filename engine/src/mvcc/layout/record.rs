@@ -219,6 +219,7 @@ impl<'v> Record<'v> {
     /// `None` if the links are malformed.
     #[inline]
     pub(crate) fn parse(revision: Revision, bytes: &'v [u8]) -> Option<Record<'v>> {
+        crate::work::on_entry();
         let (&flags, rest) = bytes.split_first()?;
         let event = skip_links(flags, rest)?;
         let links = &rest[..rest.len() - event.len()];

@@ -8,9 +8,7 @@ use super::data_bytes::Recent;
 use super::item::Item;
 use super::prefetch::prefetch_record;
 use super::records::{Located, RecordFinder, encoded_record_in, missing, parse_extent, record_in};
-use crate::btree::{
-    BucketView, CopyingCursor, Cursor, OpenBytes, ReadContext, ReadMode, ReadTxn, Trust, Value,
-};
+use crate::btree::{BucketView, CopyingCursor, Cursor, OpenBytes, ReadContext, ReadMode, Trust, Value};
 use crate::error::Error;
 use crate::limits::MAX_KEY_BYTES;
 use crate::mmap::prefetch;
@@ -106,19 +104,28 @@ impl<'v> Contents<'v> {
 
     /// The key at a revision; `None` when it does not exist there.
     pub fn get<'k>(&self, key: &'k [u8], at: i64) -> Result<Option<Item<'k, 'v>>, Error> {
+        self.count_read();
         Ok(self.state_of(key, at, Numbers::Exact)?.map(|found| found.item(key, *self)))
     }
 
     /// Like [`Contents::get`], for a caller that uses neither the create revision, the version nor the record. After a
     /// [blind put](crate::Store::set_blind_puts), that saves a read.
-    pub fn get_for_value<'k>(&self, key: &'k [u8], at: i64) -> Result<Option<Item<'k, 'v>>, Error> {
+    pub fn get_without_numbers<'k>(&self, key: &'k [u8], at: i64) -> Result<Option<Item<'k, 'v>>, Error> {
+        self.count_read();
         Ok(self.state_of(key, at, Numbers::Unused)?.map(|found| found.item(key, *self)))
+    }
+
+    /// The same, for a caller that will read the value.
+    pub fn get_for_value<'k>(&self, key: &'k [u8], at: i64) -> Result<Option<Item<'k, 'v>>, Error> {
+        self.count_read();
+        Ok(self.state_for_value(key, at, Numbers::Unused)?.map(|found| found.item(key, *self)))
     }
 
     /// The key and its value at a revision; `None` when the key does not exist there.
     pub fn get_key_value(&self, key: &[u8], at: i64) -> Result<Option<KeyValueRef<'v>>, Error> {
-        let Some(item) = self.get(key, at)? else { return Ok(None) };
-        item.key_value().map(Some)
+        self.count_read();
+        let Some(found) = self.state_for_value(key, at, Numbers::Exact)? else { return Ok(None) };
+        found.item(key, *self).key_value().map(Some)
     }
 
     /// The keys attached to a lease, ascending.
@@ -138,12 +145,14 @@ impl<'v> Contents<'v> {
     ///
     /// The contents of a [`Store`](crate::mvcc::Store) or a [`Write`](crate::mvcc::Write) already do that. Those of a
     /// [`View`] accept any verification since [`Store::expire_verifications`](crate::mvcc::Store::expire_verifications).
+    #[inline]
     pub fn verifying(self) -> Self {
         Contents { trust: self.bucket(schema::KEYS).pager.fresh_trust(), ..self }
     }
 
-    /// Like [`Contents::verifying`], for a read that could also accept earlier verifications. It keeps the shortcuts of
-    /// such a read, and [`take_repeated_bytes`](crate::take_repeated_bytes) tells what it has cost in addition.
+    /// Like [`Contents::verifying`], for the gets and ranges of a view at any rate. They verify as little as proves their
+    /// result: a record by the checksum in its head, and the absence of a head by one leaf.
+    #[inline]
     pub fn verifying_again(self) -> Self {
         Contents { mode: ReadMode { verifies_again: true, ..self.mode }, ..self.verifying() }
     }
@@ -324,16 +333,29 @@ impl<'v> Contents<'v> {
                 (bucket, bucket.context.misses)
             }
         };
-        BucketView { trust: self.trust, context: ReadContext { mode: self.mode, misses }, ..bucket }
+        let span_tables = bucket.span_tables.filter(|_| self.is_trusting());
+        BucketView {
+            trust: self.trust,
+            context: ReadContext { mode: self.mode, misses },
+            span_tables,
+            ..bucket
+        }
     }
 
-    /// The published state, unless reads must verify every page that leads to a record.
+    /// Call it for each get and range. See [`View::reads`].
     #[inline]
-    pub(crate) fn trusted_txn(&self) -> Option<&'v ReadTxn> {
-        match self.source {
-            Source::Published(view) if self.is_trusting() => Some(view.txn()),
-            _ => None,
+    pub(super) fn count_read(&self) {
+        if let Source::Published(view) = self.source
+            && self.is_trusting()
+        {
+            view.txn().view.pager.read_count.add_one();
         }
+    }
+
+    /// Whether these are the contents of a view whose reads may take shortcuts.
+    #[inline]
+    pub(crate) fn is_trusting_view(&self) -> bool {
+        matches!(self.source, Source::Published(_)) && self.is_trusting()
     }
 
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'v>> {
@@ -385,6 +407,11 @@ impl<'v> Contents<'v> {
     pub(crate) fn newest_event(&self, head: &Head, location: Location) -> Result<Option<Event<'v>>, Error> {
         let revision = head.revision();
         let finder = RecordFinder::new(self);
+        if let Some(bytes) =
+            finder.unverified_record(revision, location)?.filter(|bytes| location.is_of(bytes))
+        {
+            return Ok(Record::event_of(bytes, head.modified));
+        }
         let extent = match finder.locate(revision, location)? {
             Located::Record(bytes) => {
                 prefetch_record(bytes);

@@ -1,5 +1,6 @@
 //! Keys that a read has found, borrowed from a view: with their values, or with a record that is read on demand.
 
+use std::borrow::Cow;
 use std::iter::FusedIterator;
 
 use super::contents::Contents;
@@ -7,7 +8,7 @@ use super::key_state::Stored;
 use crate::error::Error;
 use crate::mvcc::compression::LastDictionary;
 use crate::mvcc::inconsistencies::inconsistent;
-use crate::mvcc::layout::record::Event;
+use crate::mvcc::layout::record::{self, Event};
 use crate::mvcc::{Head, Range, StoredRecord};
 
 /// A key at a revision. The key is borrowed from the caller or the iterator, and the record from the view.
@@ -32,7 +33,7 @@ impl<'k, 'v> Item<'k, 'v> {
     #[inline]
     pub fn record(&self) -> Result<&'v [u8], Error> {
         match self.stored {
-            Stored::Event(event) => Ok(event),
+            Stored::Event(event, _) => Ok(event),
             _ => self.contents.retain_record(self.stored_record()?),
         }
     }
@@ -44,7 +45,7 @@ impl<'k, 'v> Item<'k, 'v> {
         'v: 'b,
     {
         match self.stored {
-            Stored::Event(event) => Ok(event),
+            Stored::Event(event, _) => Ok(event),
             Stored::Renumbered(_) | Stored::Kept => {
                 let event = self.event()?.bytes;
                 self.contents.read_renumbered(self.as_stored(event), &self.head, buffer)
@@ -64,14 +65,14 @@ impl<'k, 'v> Item<'k, 'v> {
             let plain = self.contents.read_record(self.as_stored(event.bytes), buffer)?;
             event = self.parse(plain)?;
         }
-        Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
+        Ok(KeyValueRef { key: event.key, value: Cow::Borrowed(event.value), head: self.head })
     }
 
     /// The record, without decompressing it. That of a blind put is a copy, which the view keeps.
     #[inline]
     pub fn stored_record(&self) -> Result<StoredRecord<'v>, Error> {
         let event = match self.stored {
-            Stored::Event(event) | Stored::Compressed(event) => event,
+            Stored::Event(event, _) | Stored::Compressed(event) => event,
             Stored::At(location) => self.contents.event(self.key, &self.head, location)?.bytes,
             Stored::Renumbered(_) | Stored::Kept => {
                 self.contents.retain_renumbered(self.as_stored(self.event()?.bytes), &self.head)?
@@ -95,8 +96,13 @@ impl<'k, 'v> Item<'k, 'v> {
     #[inline]
     fn event(&self) -> Result<Event<'v>, Error> {
         match self.stored {
+            Stored::Event(bytes, value) if let Some(key) = record::key_of(bytes) => {
+                Ok(Event { bytes, key, value, is_compressed: false })
+            }
             Stored::At(location) => self.contents.event(self.key, &self.head, location),
-            Stored::Event(event) | Stored::Compressed(event) | Stored::Renumbered(event) => self.parse(event),
+            Stored::Event(event, _) | Stored::Compressed(event) | Stored::Renumbered(event) => {
+                self.parse(event)
+            }
             Stored::Kept => self.parse(self.contents.record(self.head.revision())?.event()),
         }
     }
@@ -110,20 +116,19 @@ impl<'k, 'v> Item<'k, 'v> {
         }
     }
 
-    /// The value.
+    /// The value. If it is compressed, the view keeps a copy: see [`View`](crate::View).
     pub fn value(&self) -> Result<&'v [u8], Error> {
-        self.key_value().map(|found| found.value)
+        let event = self.event()?;
+        if !event.is_compressed {
+            return Ok(event.value);
+        }
+        Ok(self.parse(self.contents.retain_record(self.as_stored(event.bytes))?)?.value)
     }
 
-    /// The key and the value, both borrowed from the view.
+    /// The key and the value. The view keeps no copy of a compressed value.
     #[inline]
     pub fn key_value(&self) -> Result<KeyValueRef<'v>, Error> {
-        let mut event = self.event()?;
-        if event.is_compressed {
-            event.value =
-                self.contents.retain_value(self.as_stored(event.bytes), &mut LastDictionary::default())?;
-        }
-        Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
+        self.contents.key_value_of(self.event()?, self.head, &mut LastDictionary::default())
     }
 
     /// A copy of the value, to be stored again. The stored value is verified after the copy is made, and compared with
@@ -141,13 +146,31 @@ impl<'k, 'v> Item<'k, 'v> {
     }
 }
 
-/// A key and its value at a revision. Both live as long as the view.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+impl<'v> Contents<'v> {
+    #[inline]
+    pub(super) fn key_value_of(
+        &self,
+        event: Event<'v>,
+        head: Head,
+        last: &mut LastDictionary<'v>,
+    ) -> Result<KeyValueRef<'v>, Error> {
+        let value = if event.is_compressed {
+            let record = StoredRecord { revision: head.revision(), event: event.bytes };
+            Cow::Owned(self.decompress_value(record, last)?)
+        } else {
+            Cow::Borrowed(event.value)
+        };
+        Ok(KeyValueRef { key: event.key, value, head })
+    }
+}
+
+/// A key and its value at a revision. Both may live as long as the view.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyValueRef<'v> {
     /// The key.
     pub key: &'v [u8],
-    /// The value.
-    pub value: &'v [u8],
+    /// The value. It is owned if it was decompressed.
+    pub value: Cow<'v, [u8]>,
     /// The key's revisions, version and lease.
     pub head: Head,
 }

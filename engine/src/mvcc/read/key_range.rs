@@ -68,7 +68,7 @@ impl KeyRange {
     }
 
     /// The same keys, without [`End::Single`].
-    pub(in crate::mvcc) fn half_open(&self) -> KeyRange {
+    pub fn half_open(&self) -> KeyRange {
         match self.end {
             End::Single => KeyRange {
                 start: self.start.clone(),

@@ -4,13 +4,16 @@ use base::mutants::fault;
 
 use super::contents::{Contents, decode_head};
 use super::item::Item;
+use super::prefetch::prefetch_record;
+use super::records::RecordFinder;
 use crate::error::Error;
-use crate::mvcc::base::Numbers;
+use crate::mvcc::base::{Numbers, Probe};
 use crate::mvcc::inconsistencies::{invalid_link, malformed_record};
 use crate::mvcc::layout::extent::Location;
 use crate::mvcc::layout::head::{Newest, StoredHead};
 use crate::mvcc::layout::record::{KeyValue, Record};
 use crate::mvcc::{Head, Revision};
+use crate::short_bytes::is_equal;
 
 /// A key that exists at a revision.
 pub(crate) struct KeyState<'v> {
@@ -43,8 +46,8 @@ pub(crate) enum YoungState<'v> {
 pub(crate) enum Stored<'v> {
     /// The location from the head.
     At(Location),
-    /// The event, which was already read to find the state.
-    Event(&'v [u8]),
+    /// The event, which was already read to find the state, and the value in it.
+    Event(&'v [u8], &'v [u8]),
     /// The same, with a compressed value.
     Compressed(&'v [u8]),
     /// The event of a blind put, with the wrong create revision and version. Its value may be compressed.
@@ -55,8 +58,8 @@ pub(crate) enum Stored<'v> {
 
 impl<'v> Stored<'v> {
     #[inline]
-    pub(crate) fn of(event: &'v [u8], is_compressed: bool) -> Stored<'v> {
-        if is_compressed { Stored::Compressed(event) } else { Stored::Event(event) }
+    pub(crate) fn of(event: &'v [u8], value: &'v [u8], is_compressed: bool) -> Stored<'v> {
+        if is_compressed { Stored::Compressed(event) } else { Stored::Event(event, value) }
     }
 }
 
@@ -100,7 +103,74 @@ impl<'v> Contents<'v> {
         at: i64,
         numbers: Numbers,
     ) -> Result<Option<KeyState<'v>>, Error> {
-        let probe = self.probe(key).inspect(|probe| probe.prefetch());
+        self.probed_state(self.probe(key).inspect(|probe| probe.prefetch()), key, at, numbers)
+    }
+
+    /// The same, for a caller that will read the record.
+    #[inline]
+    pub(crate) fn state_for_value(
+        &self,
+        key: &[u8],
+        at: i64,
+        numbers: Numbers,
+    ) -> Result<Option<KeyState<'v>>, Error> {
+        self.probed_state_for_value(self.probe(key).inspect(|probe| probe.prefetch()), key, at, numbers)
+    }
+
+    #[inline]
+    pub(super) fn is_head_likely(&self, probe: Option<Probe<'v>>, key: &[u8]) -> bool {
+        probe.map_or(self.base().data_bytes == 0, |probe| probe.may_have_head(key))
+    }
+
+    #[inline]
+    pub(super) fn probed_state_for_value(
+        &self,
+        probe: Option<Probe<'v>>,
+        key: &[u8],
+        at: i64,
+        numbers: Numbers,
+    ) -> Result<Option<KeyState<'v>>, Error> {
+        if self.is_head_likely(probe, key)
+            && let Some(found) = self.state_by_record(key, at)
+        {
+            return Ok(Some(found));
+        }
+        self.probed_state(probe, key, at, numbers)
+    }
+
+    /// For a reader that [verifies again](Contents::verifying_again). A record that has the checksum and the numbers of
+    /// the key's head proves that head, except for its sub revision. That saves verifying its leaf. After `None` the caller
+    /// reads as usual.
+    #[inline]
+    fn state_by_record(&self, key: &[u8], at: i64) -> Option<KeyState<'v>> {
+        if !self.mode.verifies_again {
+            return None;
+        }
+        let FromHead::Exists(found) = KeyState::from_head(self.trusting().head(key).ok()??, at) else {
+            return None;
+        };
+        let (Stored::At(location), revision) = (found.stored, found.head.revision()) else { return None };
+        let bytes = RecordFinder::new(self).unverified_record(revision, location).ok()??;
+        prefetch_record(bytes);
+        let record =
+            Record::parse(revision, bytes).filter(|record| location.is_of(bytes) && !record.is_blind())?;
+        let event = KeyValue::parse(record.event())?;
+        let is_proven = is_equal(event.key, key) && event.head(revision.sub) == found.head;
+        is_proven.then(|| KeyState {
+            stored: Stored::of(record.event(), event.value, event.is_compressed),
+            is_first: false,
+            ..found
+        })
+    }
+
+    #[inline]
+    fn probed_state(
+        &self,
+        probe: Option<Probe<'v>>,
+        key: &[u8],
+        at: i64,
+        numbers: Numbers,
+    ) -> Result<Option<KeyState<'v>>, Error> {
         let head = if probe.is_none_or(|probe| probe.may_have_head(key)) { self.head(key)? } else { None };
         let young = match head {
             Some(bytes) => self.young_state(key, bytes, at)?,
@@ -144,7 +214,11 @@ impl<'v> Contents<'v> {
             _ => return Err(malformed_record(revision)),
         };
         let head = kv.head(revision.sub);
-        let found = KeyState { head, stored: Stored::of(record.event(), kv.is_compressed), is_first: false };
+        let found = KeyState {
+            head,
+            stored: Stored::of(record.event(), kv.value, kv.is_compressed),
+            is_first: false,
+        };
         Ok(if record.is_blind() { YoungState::Blind(found) } else { YoungState::Exists(found) })
     }
 

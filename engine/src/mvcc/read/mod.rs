@@ -9,6 +9,7 @@ pub(super) mod key_range;
 pub(super) mod key_sizes;
 pub(super) mod key_state;
 pub(super) mod lease_keys;
+mod many;
 pub(super) mod prefetch;
 pub(super) mod range;
 pub(super) mod records;

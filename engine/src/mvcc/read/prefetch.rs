@@ -10,6 +10,7 @@
 //!
 //! Without this, ranges of ten take 13 % more CPU time, and those of 1,000 26 %.
 
+use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use super::contents::Contents;
@@ -24,8 +25,9 @@ use crate::mvcc::compression::LastDictionary;
 use crate::mvcc::layout::extent::{Extent, Location};
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::layout::record::{Event, Record};
-use crate::mvcc::{Head, KeyValueRef, Revision, StoredRecord};
+use crate::mvcc::{Head, KeyValueRef, Revision};
 use crate::short_bytes::{is_equal, strip_prefix};
+use crate::thresholds::LONG_BATCH_KEYS;
 
 /// A whole record is prefetched this many keys before the caller reads it.
 pub(crate) const DISTANCE: usize = 8;
@@ -128,14 +130,22 @@ struct BatchKey<'v> {
     is_wanted: bool,
     /// The encoded record, once it is found.
     record: Option<&'v [u8]>,
+    /// The record must still be compared with the checksum in its head.
+    is_unverified: bool,
 }
 
 impl<'v> BatchKey<'v> {
+    #[inline(always)]
+    fn verified_record(&self) -> Option<&'v [u8]> {
+        let is_intact = |record| matches!(self.stored, Stored::At(location) if location.is_of(record));
+        self.record.filter(|record| !self.is_unverified || is_intact(record))
+    }
+
     /// The event of the record, if that is found and contains this key.
     #[inline(always)]
     fn event(&self) -> Option<Event<'v>> {
         let KeyPlace::Leaf(leaf, index) = self.place else { return None };
-        let event = Record::event_of(self.record?, self.head.modified)?;
+        let event = Record::event_of(self.verified_record()?, self.head.modified)?;
         let suffix = strip_prefix(event.key, leaf.common_prefix())?;
         is_equal(suffix, leaf.suffix(index)).then_some(event)
     }
@@ -178,11 +188,19 @@ impl<'v> Prefetch<'v> {
         self.keys.len()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, place: KeyPlace<'v>, found: KeyState<'v>) {
         let KeyState { head, stored, is_first } = found;
         let is_wanted = self.wanted.take(&head);
-        self.keys.push(BatchKey { place, head, stored, is_first, is_wanted, record: None });
+        self.keys.push(BatchKey {
+            place,
+            head,
+            stored,
+            is_first,
+            is_wanted,
+            record: None,
+            is_unverified: false,
+        });
     }
 
     /// Adds the only key of a range.
@@ -207,7 +225,7 @@ impl<'v> Prefetch<'v> {
     #[inline]
     pub(crate) fn take_len(&mut self, contents: Contents<'v>) -> Result<Option<(Head, usize)>, Error> {
         let Some(key) = self.keys.get(self.next) else { return Ok(None) };
-        let len = match (key.stored, key.record) {
+        let len = match (key.stored, key.verified_record()) {
             _ if !key.is_wanted => Some(0),
             (Stored::At(location), _) if key.is_first => Some(Record::first_event_len(location.len)),
             (_, Some(bytes)) => Record::parse(Revision::default(), bytes).and_then(|record| {
@@ -238,7 +256,7 @@ impl<'v> Prefetch<'v> {
         let BatchKey { place, head, stored, .. } = key;
         self.next += 1;
         if let Some(event) = key.event() {
-            let stored = Stored::of(event.bytes, event.is_compressed);
+            let stored = Stored::of(event.bytes, event.value, event.is_compressed);
             return Ok(Some(Item::new(event.key, *head, contents, stored)));
         }
 
@@ -259,26 +277,32 @@ impl<'v> Prefetch<'v> {
     #[inline]
     pub(crate) fn take_key_value(
         &mut self,
-        contents: Contents<'v>,
+        contents: &Contents<'v>,
     ) -> Result<Option<KeyValueRef<'v>>, Error> {
         self.prefetch_records();
-        if let Some(key) = self.keys.get(self.next)
-            && let Some(mut event) = key.event()
-        {
+        let Some(key) = self.keys.get(self.next) else { return Ok(None) };
+        if let (KeyPlace::Base(name), Stored::Event(_, value)) = (key.place, key.stored) {
             self.next += 1;
-            if event.is_compressed {
-                let record = StoredRecord { revision: key.head.revision(), event: event.bytes };
-                event.value = contents.retain_value(record, &mut self.dictionary)?;
-            }
-            return Ok(Some(KeyValueRef { key: event.key, value: event.value, head: key.head }));
+            return Ok(Some(KeyValueRef { key: name, value: Cow::Borrowed(value), head: key.head }));
         }
-        let Some(item) = self.take(contents)? else { return Ok(None) };
+        self.take_other_key_value(contents)
+    }
+
+    fn take_other_key_value(&mut self, contents: &Contents<'v>) -> Result<Option<KeyValueRef<'v>>, Error> {
+        let key = &self.keys[self.next];
+        if let Some(event) = key.event() {
+            self.next += 1;
+            return contents.key_value_of(event, key.head, &mut self.dictionary).map(Some);
+        }
+        let Some(item) = self.take(*contents)? else { return Ok(None) };
         item.key_value().map(Some)
     }
 
     /// Finds the records of the keys from index `from` on. Extents that are not cached are read together.
     pub(crate) fn find_records(&mut self, contents: &Contents<'v>, from: usize) {
-        if self.reading == Reading::Heads {
+        let reading = self.reading;
+        if reading == Reading::Heads || self.keys[from..].iter().all(|key| key.unresolved(reading).is_none())
+        {
             return;
         }
         contents.in_parallel(|contents| self.find_unresolved(&contents, from));
@@ -291,8 +315,19 @@ impl<'v> Prefetch<'v> {
         for (wanted, _) in keys.iter().filter_map(|key| key.unresolved(self.reading)) {
             finder.prefetch_listed(wanted);
         }
+        let is_long_batch = keys.len() >= LONG_BATCH_KEYS.get();
+        let mut previous = Location::default();
         for (at, key) in keys.iter_mut().enumerate() {
             let Some((wanted, location)) = key.unresolved(self.reading) else { continue };
+            // For many records in a row, the checksum of their extent takes less time than their own.
+            if !(is_long_batch && std::mem::replace(&mut previous, location).is_beside(location)) {
+                // The caller's own read of this record reports an error.
+                let Ok(record) = finder.unverified_record(wanted, location) else { continue };
+                (key.record, key.is_unverified) = (record, record.is_some());
+                if key.is_unverified {
+                    continue;
+                }
+            }
             match finder.locate(wanted, location) {
                 Ok(Located::Record(bytes)) => key.record = Some(bytes),
                 Ok(extent) => self.searches.push((at, extent)),

@@ -12,7 +12,7 @@ use super::prefetch::{DISTANCE, KeyPlace, Prefetch, Reading, WantedRevisions};
 use crate::btree::{Cursor, Direction, Page, Skip, Weight};
 use crate::error::Error;
 use crate::mvcc::base::Numbers;
-use crate::mvcc::base::cursor::BaseCursor;
+use crate::mvcc::base::cursor::{BaseCursor, Tombstones};
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::{End, Head, KeyRange};
 use crate::schema;
@@ -85,6 +85,7 @@ impl<'v> Contents<'v> {
     /// byte.
     #[inline]
     pub fn range(&self, range: &KeyRange, at: i64) -> Range<'v> {
+        self.count_read();
         let is_lookup = range.end == End::Single || self.exceeds_memory();
         let lookups = if is_lookup { *self } else { self.for_scan() };
         Range {
@@ -188,7 +189,7 @@ impl<'v> Range<'v> {
         if self.ahead.remaining() <= self.refill_at {
             self.fill()?;
         }
-        self.ahead.take_key_value(self.contents)
+        self.ahead.take_key_value(&self.contents)
     }
 
     /// Looks up the next batch of keys and their records. An error is returned after the keys that precede it.
@@ -334,25 +335,46 @@ impl<'v> Range<'v> {
                 return Ok(false);
             }
             None => {
-                let base = BaseCursor::new(self.range.clone(), self.direction);
-                Box::new(Merge { base, head: None })
+                let mut merge = Box::new(self.new_merge());
+                merge.base.open(&self.lookups)?;
+                merge
             }
         };
         let mut has_more = true;
         while has_more && self.ahead.remaining() < target {
             let would_read_early = self.ahead.remaining() > 0 && merge.base.needs_page();
-            has_more = !would_read_early && self.merge_next_key(&mut merge)?;
+            has_more = !would_read_early && self.merge_next_keys(&mut merge, target)?;
         }
         self.merge = Some(merge);
         Ok(has_more)
     }
 
-    /// Passes the next key of either layer, and adds it to the batch if it exists. Returns false at the end.
     #[inline]
-    fn merge_next_key(&mut self, merge: &mut Merge<'v>) -> Result<bool, Error> {
+    fn new_merge(&self) -> Merge<'v> {
+        Merge { base: BaseCursor::new(self.range.clone(), self.direction, Tombstones::Optional), head: None }
+    }
+
+    /// Passes at least one key, until at most `target` keys are waiting. Returns false at the end.
+    #[inline]
+    fn merge_next_keys(&mut self, merge: &mut Merge<'v>, target: usize) -> Result<bool, Error> {
         if merge.head.is_none() && (self.leaf.is_some() || self.position != Position::After) {
             merge.head = self.next_head()?;
         }
+        merge.base.take_listed(
+            &self.lookups,
+            merge.head.map(|_| &self.key[..]),
+            target - self.ahead.remaining(),
+            |key, found| {
+                self.ahead.push(KeyPlace::Base(key), found);
+                self.deleted_in_a_row = 0;
+            },
+        )?;
+        Ok(self.ahead.remaining() == target || self.merge_next_key(merge)?)
+    }
+
+    /// Passes the next key of either layer, and adds it to the batch if it exists. Returns false at the end.
+    #[inline(never)]
+    fn merge_next_key(&mut self, merge: &mut Merge<'v>) -> Result<bool, Error> {
         let entry = merge.base.peek(&self.lookups)?;
         let order = match (merge.head, &entry) {
             (None, None) => return Ok(false),
@@ -390,7 +412,7 @@ impl<'v> Range<'v> {
         } else if self.deleted_in_a_row < self.search_after {
             self.deleted_in_a_row += 1;
         } else if self.skip_deleted(entry.map(|entry| entry.key))? {
-            *merge = Merge { base: BaseCursor::new(self.range.clone(), self.direction), head: None };
+            *merge = self.new_merge();
         }
         Ok(true)
     }

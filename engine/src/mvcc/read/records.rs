@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use super::contents::{Contents, parse_record};
-use crate::btree::{BucketView, Cursor, Floor, Pager, ReadTxn, SpanRef, ValidSpans, Value, Weight};
+use crate::btree::{BucketView, Cursor, Floor, Pager, SpanRef, ValidSpans, Value, Weight};
 use crate::error::Error;
 use crate::mmap::FilePage;
 use crate::mvcc::Revision;
@@ -67,8 +67,6 @@ impl<'v> Contents<'v> {
 pub(crate) struct RecordFinder<'c, 'v> {
     bucket: BucketView<'v>,
     contents: &'c Contents<'v>,
-    /// The view that has the table, if a table may be used.
-    txn: Option<&'v ReadTxn>,
     table: Option<ValidSpans<'v>>,
     /// The searches that a complete table would have saved.
     misses: Cell<usize>,
@@ -79,10 +77,8 @@ pub(crate) struct RecordFinder<'c, 'v> {
 impl Drop for RecordFinder<'_, '_> {
     #[inline]
     fn drop(&mut self) {
-        if self.misses.get() > 0
-            && let Some(txn) = self.txn
-        {
-            txn.count_table_misses(self.misses.get(), self.bucket);
+        if self.misses.get() > 0 {
+            self.bucket.count_table_misses(self.misses.get());
         }
     }
 }
@@ -101,9 +97,8 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
     #[inline]
     pub(crate) fn new(contents: &'c Contents<'v>) -> Self {
         let bucket = contents.bucket(schema::REVISIONS);
-        let txn = contents.trusted_txn();
-        let table = txn.and_then(ReadTxn::span_table);
-        RecordFinder { bucket, contents, txn, table, misses: Cell::new(0), partly_verified: Cell::new(None) }
+        let table = bucket.span_table();
+        RecordFinder { bucket, contents, table, misses: Cell::new(0), partly_verified: Cell::new(None) }
     }
 
     /// Prefetches what [`RecordFinder::locate`] reads first.
@@ -139,15 +134,66 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
     #[inline(never)]
     fn verify_record(&self, span: SpanRef, location: Location) -> Result<Option<&'v [u8]>, Error> {
         let BucketView { pager, trust, context, .. } = self.bucket;
-        if let (SpanRef::File(span), Some(checksum)) = (span, location.checksum)
-            && self.txn.is_some()
+        if let (SpanRef::File(span), Some(_)) = (span, location.checksum)
+            && self.contents.is_trusting_view()
             && pager.prefers_part(trust, context.mode)
             && self.partly_verified.replace(Some(span.first)) != Some(span.first)
-            && let Some(bytes) = pager.part_with_checksum(span, location.in_extent(), checksum, context)?
+            && let Some(bytes) = pager.unverified_part(span, location.in_extent(), context)?
+            && location.is_of(bytes)
         {
             return Ok(Some(bytes));
         }
         Ok(self.value(Value::Span(span))?.get(location.in_extent()))
+    }
+
+    /// For a reader that [verifies again](Contents::verifying_again): the bytes at `location`, if only
+    /// [`Location::is_of`] has to confirm them. That also proves the way to them, so this verifies no page anew.
+    #[inline]
+    pub(crate) fn unverified_record(
+        &self,
+        revision: Revision,
+        location: Location,
+    ) -> Result<Option<&'v [u8]>, Error> {
+        let BucketView { pager, trust, context, .. } = self.bucket;
+        if !self.bucket.verifies_again()
+            || location.checksum.is_none()
+            || !pager.prefers_part(trust, context.mode)
+        {
+            return Ok(None);
+        }
+        let (weight, value) = match self.table.and_then(|table| table.floor(revision.to_number())) {
+            Some(listed) => (listed.weight, Value::Span(SpanRef::File(listed.span))),
+            None => {
+                match self.contents.open_extent_with_weight().filter(|(open, _)| open.first <= revision) {
+                    Some((open, weight)) => {
+                        return Ok(open
+                            .encoded_records()
+                            .get(location.in_records())
+                            .filter(|_| weight == AS_APPENDED));
+                    }
+                    None => {
+                        let Some(found) = self.bucket.trusting().floor(revision.to_number())? else {
+                            return Ok(None);
+                        };
+                        self.count_miss(found);
+                        (found.weight(), found.value())
+                    }
+                }
+            }
+        };
+        match value {
+            _ if weight != AS_APPENDED => Ok(None),
+            Value::Span(SpanRef::File(span)) => pager.unverified_part(span, location.in_extent(), context),
+            _ => Ok(self.value(value)?.get(location.in_extent())),
+        }
+    }
+
+    #[inline]
+    fn count_miss(&self, found: Floor<'_>) {
+        // A table lists only spans in the file.
+        if matches!(found.value(), Value::Span(SpanRef::File(_))) {
+            self.misses.set(self.misses.get() + 1);
+        }
     }
 
     pub(crate) fn pager(&self) -> &'v Pager {
@@ -184,10 +230,7 @@ impl<'c, 'v> RecordFinder<'c, 'v> {
         }
 
         let found = self.bucket.floor(revision.to_number())?.ok_or_else(|| missing(revision))?;
-        // A table lists only spans in the file.
-        if matches!(found.value(), Value::Span(SpanRef::File(_))) {
-            self.misses.set(self.misses.get() + 1);
-        }
+        self.count_miss(found);
         if found.weight() == AS_APPENDED {
             let bytes = match found.value() {
                 Value::Span(span) => self.record_in_extent(span, location)?,

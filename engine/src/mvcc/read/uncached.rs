@@ -1,13 +1,10 @@
 //! What a reader needs for data that is not in the page cache. `btree::cache::page_cache` explains how it works.
 
-use base::thresholds::crossed;
-
 use crate::btree::{BucketView, NotCached, OnMiss, WarmUp};
 use crate::error::Error;
 use crate::mvcc::write::lease_entry;
-use crate::mvcc::{Contents, Head, KeyValueRef, View};
+use crate::mvcc::{Contents, Head, View};
 use crate::schema;
-use crate::thresholds::PARALLEL_GETS;
 
 impl<'v> Contents<'v> {
     /// Runs `read` with contents that never wait for the device. A missing page ends a lookup with an error, and the
@@ -26,28 +23,6 @@ impl<'v> Contents<'v> {
         mut read: impl FnMut(Contents<'v>, &T) -> Result<(), Error>,
     ) {
         self.in_parallel(|contents| items.retain(|item| read(contents, item).is_err()));
-    }
-
-    /// [`Contents::get_key_value`] for each key, in their order. Their misses of the CPU's cache overlap, and pages that are
-    /// missing are read together.
-    pub fn get_many(&self, keys: &[&[u8]], at: i64) -> Result<Vec<Option<KeyValueRef<'v>>>, Error> {
-        let mut results = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(PARALLEL_GETS.get()) {
-            if !results.is_empty() {
-                crossed!(PARALLEL_GETS, results.clear());
-            }
-            self.prefetch_entries(keys);
-            let mut found = vec![None; keys.len()];
-            self.fetch_each((0..keys.len()).collect(), |contents, index| {
-                found[*index] = Some(contents.get_key_value(keys[*index], at)?);
-                Ok(())
-            });
-            for (key, found) in keys.iter().zip(found) {
-                // A lookup that has failed is repeated alone, and then reports its error.
-                results.push(found.map_or_else(|| self.get_key_value(key, at), Ok)?);
-            }
-        }
-        Ok(results)
     }
 
     /// See [`Pager::in_parallel`](crate::btree::Pager::in_parallel).

@@ -28,7 +28,8 @@ use crate::mvcc::{
 /// Its methods are those of [`Contents`]. Every `at` is a revision that [`View::check`] accepted, or 0.
 ///
 /// A compressed value that is read as a slice of the view stays in memory until this `View` is dropped. A clone starts
-/// without these copies. [`Item::read_record`] and [`Changes::try_next`] read any amount with bounded memory.
+/// without these copies. [`Item::read_record`], [`Item::key_value`] and [`Changes::try_next`] read any amount with bounded
+/// memory.
 pub struct View {
     published: Arc<Published>,
     pub(in crate::mvcc) retained: Retained,
@@ -144,6 +145,11 @@ impl View {
     /// An upper bound for the total length of any `keys` different keys.
     pub fn max_key_bytes(&self, keys: u64) -> u64 {
         self.contents().max_key_bytes(keys)
+    }
+
+    /// About the number of gets and ranges in all views since the store was opened, without those of maintenance.
+    pub fn reads(&self) -> u64 {
+        self.txn().view.pager.read_count.get()
     }
 
     /// How far the log had been applied.

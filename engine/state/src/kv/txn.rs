@@ -215,7 +215,7 @@ fn satisfies(item: &Item<'_, '_>, compare: &Compare) -> Result<bool, engine::Err
             Some(TargetUnion::Value(value)) => &value[..],
             _ => &[],
         };
-        item.read_key_value(&mut Vec::new())?.value.cmp(operand)
+        item.read_key_value(&mut Vec::new())?.value[..].cmp(operand)
     } else {
         number_order(&item.head, compare)
     };

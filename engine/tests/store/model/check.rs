@@ -56,7 +56,7 @@ pub(crate) fn seen<'v>(contents: &Contents<'v>, range: &KeyRange, at: i64) -> Re
     items(contents.range(range, at))
 }
 
-type KeyHeadValue<'a> = (&'a [u8], Head, &'a [u8]);
+type KeyHeadValue<'a> = (&'a [u8], Head, Cow<'a, [u8]>);
 
 fn key_values(found: KeyValues<'_>) -> Result<Vec<KeyHeadValue<'_>>, String> {
     let found = found.map(|found| found.map(|found| (found.key, found.head, found.value)));
@@ -84,7 +84,7 @@ pub(crate) fn check_reads(
     let range = random_range(keys, rng);
     let records = model.range(&range, effective);
     let mut values: Vec<_> =
-        records.iter().map(|record| (&record.key[..], expected(record).1, &record.value[..])).collect();
+        records.iter().map(|record| (&record.key[..], expected(record).1, record.value[..].into())).collect();
     let expected: Vec<_> = records.into_iter().map(expected).collect();
     agree!(seen(contents, &range, at)?, &expected[..], "range {range:?} at {at}");
     agree!(key_values(contents.range(&range, at).key_values())?, &values[..], "values of {range:?} at {at}");
@@ -119,7 +119,7 @@ pub(crate) fn check_reads(
     };
     let borrowed = contents.get_key_value(key, at).map_err(|error| error.to_string())?;
     agree!(
-        borrowed.map(|found| (found.key, (found.head, found.value))),
+        borrowed.as_ref().map(|found| (found.key, (found.head, &*found.value))),
         found.map(|found| (&key[..], found)),
         "key and value of {} at {at}",
         key.escape_ascii()
@@ -166,10 +166,10 @@ pub(crate) fn check_view(view: &View, model: &Model, rng: &mut ChaCha8Rng) -> Ch
 }
 
 fn check_many_keys(view: &View, model: &Model, at: i64) -> Check {
-    let contents = view.contents();
+    let contents = view.contents().verifying_again();
     let keys = Vec::from_iter(model.records.iter().rev().step_by(3).take(20).map(|record| &record.key[..]));
     let found = contents.get_many(&keys, at).map_err(|error| error.to_string())?;
-    let values = Vec::from_iter(found.iter().map(|found| found.as_ref().map(|found| found.value)));
+    let values = Vec::from_iter(found.iter().map(|found| found.as_ref().map(|found| &*found.value)));
     let expected = Vec::from_iter(keys.iter().map(|key| model.get(key, at).map(|record| &record.value[..])));
     agree!(values, expected, "values of many keys at {at}");
 

@@ -517,7 +517,8 @@ impl Run {
     }
 
     fn check_reads(&mut self, view: &View) -> Check {
-        let contents = view.contents();
+        // The library reads in the first way, and the server in the second.
+        let contents = if self.rng.random() { view.contents().verifying_again() } else { view.contents() };
         for _ in 0..4 {
             let at = self.rng.random_range(view.compact_revision().max(1)..=view.revision());
             check::check_reads(&contents, &self.model, at, &self.keys, &mut self.rng)?;

@@ -121,7 +121,7 @@ impl CopiedChange {
         if change.kind == ChangeKind::Put {
             let Some(item) = contents.get(change.key, revision)? else { return Ok(None) };
             let new = item.read_key_value(buffer)?;
-            if !Change::is_relevant(Some(new.value), new.head.version) {
+            if !Change::is_relevant(Some(&new.value), new.head.version) {
                 // It tells the finder only that the key exists.
                 return Ok(Some(CopiedChange { key, value: Some(Vec::new()), previous: None }));
             }

@@ -1,5 +1,7 @@
 //! The search for a text in keys and values.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use engine::{Contents, Error, KeyRange};
 use memchr::memmem::Finder;
@@ -47,15 +49,15 @@ pub async fn search(
                 response.next = Bytes::copy_from_slice(item.key);
                 break 'ranges;
             }
-            let value: &[u8] = match request.scope() {
-                Scope::Keys => &[],
+            let value = match request.scope() {
+                Scope::Keys => Cow::default(),
                 Scope::KeysAndValues if !request.include_secrets && is_secret(item.key) => {
                     response.skipped_secrets += 1;
-                    &[]
+                    Cow::default()
                 }
                 Scope::KeysAndValues => item.read_key_value(&mut buffer)?.value,
             };
-            let excerpt = text.excerpt_of(value);
+            let excerpt = text.excerpt_of(&value);
             if excerpt.is_some() || text.excerpt_of(item.key).is_some() {
                 let [key, excerpt] = [item.key, excerpt.unwrap_or_default()].map(Bytes::copy_from_slice);
                 matches_bytes += key.len() + excerpt.len();

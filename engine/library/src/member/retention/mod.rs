@@ -37,6 +37,9 @@ const DEFAULT_DIVISOR: u64 = 16;
 const MAX_DEFAULT_BYTES: u64 = 256 << 20;
 /// Up to this fraction of the memory, and [`MAX_UNCOMPACTED_BYTES`], a new store needs no compaction for its size alone.
 const UNCOMPACTED_DIVISOR: u64 = 8;
+/// Such a store is also compacted after one read for this many bytes. By then, the sorted base would have saved its readers
+/// about half of the time that the sweep takes.
+const UNCOMPACTED_BYTES_PER_READ: u64 = 256;
 /// The default of the releases that stored no options. In a large store they let the history exceed it by a 16th of the
 /// data, up to twice its size, and beyond the memory by an eighth of the data.
 const EARLIER_LIMIT_BYTES: u64 = 256 << 20;
@@ -52,8 +55,8 @@ const WATCHER_INTERVAL: Duration = Duration::from_secs(1);
 /// [`Watcher`](crate::Watcher) or a [`Feed`](crate::Feed) holds what it needs under any retention.
 ///
 /// A store for which none was named keeps the least of 256 MiB, a 16th of its data and a 16th of the memory, but at
-/// least 4 MiB. New keys do not count before the first compaction, up to an eighth of the memory or 1 GiB. Its backups
-/// have no history, and [`Store::defragment`](crate::Store::defragment) erases it.
+/// least 4 MiB. New keys do not count before the first compaction, up to an eighth of the memory or 1 GiB, and until
+/// the store is read much. Its backups have no history, and [`Store::defragment`](crate::Store::defragment) erases it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Retention {
@@ -94,7 +97,7 @@ pub(crate) struct Compactor {
     /// Whether a compaction was ever due, and whether removed values were the cause.
     has_compacted: AtomicBool,
     has_freed: AtomicBool,
-    was_outgrown: AtomicBool,
+    has_needed_base: AtomicBool,
 }
 
 impl Compactor {
@@ -117,7 +120,7 @@ impl Compactor {
             holds: Holds::new(settings.max_held_bytes),
             has_compacted: false.into(),
             has_freed: false.into(),
-            was_outgrown: false.into(),
+            has_needed_base: false.into(),
         };
         compactor.limit_bytes = compactor.limit_for(&view).into();
         if let Some(keep) = compactor.kept_revisions() {
@@ -271,20 +274,22 @@ impl Compactor {
         self.retention.is_none() && oldest_revision(view) < self.earlier_revision
     }
 
-    /// Whether a store that was never compacted has few replaced values, and fits into the memory with ease. A compaction
-    /// would free nothing, and cached reads are faster from the young layer than from the sorted base.
+    /// Whether a store that was never compacted has few replaced values, so that a compaction would free nothing and only
+    /// move all keys.
     fn has_nothing_to_gain(&self, view: &engine::View, limit: u64) -> bool {
         self.retention.is_none()
             && view.contents().replaced_bytes().is_some_and(|bytes| bytes <= limit)
-            && !self.has_outgrown_memory(view)
+            && !self.needs_base(view)
     }
 
-    /// Whether a store that was never compacted needs that for its size. It may have been written with more memory.
-    fn has_outgrown_memory(&self, view: &engine::View) -> bool {
+    /// Whether a store that was never compacted needs the sorted base, for its size or for its readers. It may have been
+    /// written with more memory.
+    fn needs_base(&self, view: &engine::View) -> bool {
         let max_bytes = || ((self.read_memory)() / UNCOMPACTED_DIVISOR).min(MAX_UNCOMPACTED_BYTES.get());
         view.contents().replaced_bytes().is_some()
             && view.data_bytes() > MIN_DEFAULT_BYTES.get()
-            && view.data_bytes() > max_bytes()
+            && (view.data_bytes() > max_bytes()
+                || view.reads() > view.data_bytes() / UNCOMPACTED_BYTES_PER_READ)
     }
 
     fn key_cost(&self, view: &engine::View) -> KeyCost {
@@ -356,13 +361,12 @@ impl Compactor {
             && self.deleted.add(self.removed.count_replaced(&view, step / STEPS)?, step);
         let has_shrunk = self.limit_for(&view).saturating_add(step) < self.limit_bytes.load(Relaxed);
         // If the compaction is not possible yet, the writes and the holds repeat it.
-        let has_outgrown = self.retention.is_none()
-            && self.has_outgrown_memory(&view)
-            && !self.was_outgrown.swap(true, Relaxed);
-        if has_outgrown {
+        let needs_base =
+            self.retention.is_none() && self.needs_base(&view) && !self.has_needed_base.swap(true, Relaxed);
+        if needs_base {
             crossed!(MAX_UNCOMPACTED_BYTES);
         }
-        if has_replaced || has_shrunk || has_outgrown { self.target_of_both(&view) } else { Ok(None) }
+        if has_replaced || has_shrunk || needs_base { self.target_of_both(&view) } else { Ok(None) }
     }
 
     fn target_of_both(&self, view: &engine::View) -> Result<Option<Revision>, engine::Error> {

@@ -2,6 +2,7 @@
 
 mod transaction;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use engine::End;
 use super::Store;
 use crate::member::MemberState;
 use crate::{
-    Batch, Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, View, Watcher, reserved,
+    Batch, Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, View, ViewEntry,
+    Watcher, reserved,
 };
 
 pub use transaction::TransactionKeyspace;
@@ -69,7 +71,7 @@ impl Store {
 }
 
 fn names(visible: &View) -> Result<Vec<String>, engine::Error> {
-    let view = visible.stored();
+    let view = visible.contents();
     let mut names = Vec::new();
     let mut keys = view.range(&engine::KeyRange::all(), 0).heads_only();
     while let Some(item) = keys.try_next()? {
@@ -337,19 +339,19 @@ impl View {
 
 impl<'v> ViewKeyspace<'v> {
     /// See [`View::get`].
-    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<&'v [u8]>> {
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Cow<'v, [u8]>>> {
         Ok(self.entry(key)?.map(|entry| entry.value))
     }
 
     /// See [`View::entry`].
-    pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry<'v>>> {
+    pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<ViewEntry<'v>>> {
         let hidden_bytes = self.prefix_bytes()?;
         let entry = self.view.entry(self.keyspace.key(key))?;
         Ok(entry.map(|entry| Entry { key: &entry.key[hidden_bytes..], ..entry }))
     }
 
     /// See [`View::get_many`].
-    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<&'v [u8]>>> {
+    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Cow<'v, [u8]>>>> {
         self.prefix_bytes()?;
         let keys: Vec<_> = keys.iter().map(|key| self.keyspace.key(key)).collect();
         self.view.get_many(&keys)

@@ -58,10 +58,11 @@ impl Store {
         })?;
 
         let failed = |error| view.member().read_failed(error);
-        let mut records = view.stored().range(&reserved::all(), view.revision()).heads_only();
+        let mut records = view.contents().range(&reserved::all(), view.revision()).heads_only();
         while let Some(record) = records.try_next().map_err(failed)? {
             let name = String::from_utf8_lossy(reserved::table_of(record.key).unwrap_or_default());
-            found.entry(name.into_owned()).or_default().types = view.get(record.key)?.map(show_types);
+            found.entry(name.into_owned()).or_default().types =
+                view.get(record.key)?.as_deref().map(show_types);
         }
 
         let named = found.into_iter().map(|(name, keyspace)| {
@@ -87,7 +88,7 @@ impl Store {
         let mut value_type = None;
         let mut is_table = false;
         if let Some(keyspace) = &keyspace {
-            value_type = view.get(reserved::record_key(keyspace.name()))?.map(|record| type_names(record).1);
+            value_type = view.get(reserved::record_key(keyspace.name()))?.map(|record| type_names(&record).1);
             is_table = value_type.is_some() || has_mostly_tuples(view.keyspace(keyspace))?;
             if !is_table && view.keyspace(keyspace).count(..)? == 0 {
                 let reason = format!("the store has no keyspace {:?}", keyspace.name());
@@ -105,10 +106,10 @@ impl Store {
         let _ = view.scan(range, |entry| {
             let key = keyspace.as_ref().and_then(|keyspace| keyspace.strip(entry.key)).unwrap_or(entry.key);
             let typed_key = if is_table { show_tuple(key) } else { None };
-            let typed_value = value_type.as_ref().and_then(|name| show_value(name, entry.value));
+            let typed_value = value_type.as_ref().and_then(|name| show_value(name, &entry.value));
             each(InspectedEntry {
                 key: typed_key.unwrap_or_else(|| show_bytes(key)),
-                value: typed_value.unwrap_or_else(|| show_bytes(entry.value)),
+                value: typed_value.unwrap_or_else(|| show_bytes(&entry.value)),
             })
         })?;
         Ok(())

@@ -387,11 +387,16 @@ impl<K: Key, V: Value> Codec<K, V> {
         V::decode(value).map_err(|cause| self.invalid_value(key, &cause))
     }
 
-    fn borrow_value<'v>(&self, key: &[u8], value: &'v [u8]) -> Result<V::Borrowed<'v>>
+    fn borrow_value<'v>(&self, key: &[u8], value: Cow<'v, [u8]>) -> Result<V::Borrowed<'v>>
     where
         V: BorrowedValue,
     {
-        V::decode_borrowed(value).map_err(|cause| self.invalid_value(key, &cause))
+        match value {
+            Cow::Borrowed(value) => {
+                V::decode_borrowed(value).map_err(|cause| self.invalid_value(key, &cause))
+            }
+            Cow::Owned(value) => self.decode_value(key, &value).map(Into::into),
+        }
     }
 
     fn invalid_value(&self, key: &[u8], cause: &ValueError) -> Error {

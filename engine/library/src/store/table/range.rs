@@ -11,6 +11,7 @@ use super::Codec;
 use super::key::{AsKey, FromTuple, KeyPrefix, encode};
 use super::tuple::above_elements;
 use crate::key_range::successor;
+use crate::seek::Restart;
 use crate::{KeyRange, Result};
 
 /// A range of a [`Table`](crate::Table)'s keys.
@@ -177,6 +178,33 @@ type Decode<I, K, V, T> = fn(&Codec<K, V>, <I as Iterator>::Item) -> Result<T>;
 impl<I: Iterator, K, V, T> TableIter<I, K, V, T> {
     pub(super) fn new(encoded: I, codec: &Codec<K, V>, decode: Decode<I, K, V, T>) -> Self {
         TableIter { encoded, codec: codec.clone(), decode }
+    }
+}
+
+impl<I: Iterator + Restart, K, V, T> TableIter<I, K, V, T> {
+    /// Like [`Iter::seek`](crate::Iter::seek). `key` may also be the first elements of a tuple.
+    ///
+    /// ```
+    /// # let store = graven::Store::temporary()?;
+    /// let samples = store.table(graven::TableDefinition::<(String, u64), f64>::new("samples"))?;
+    /// for key in [("cpu", 10), ("cpu", 20), ("disk", 10)] {
+    ///     samples.put(key, 0.5)?;
+    /// }
+    /// let mut keys = samples.keys(..)?;
+    /// keys.seek(("cpu", 15));
+    /// assert_eq!(keys.next().transpose()?, Some(("cpu".into(), 20)));
+    /// keys.seek_back(("disk",));
+    /// assert_eq!(keys.next_back().transpose()?, Some(("disk".into(), 10)));
+    /// # Ok::<(), graven::Error>(())
+    /// ```
+    pub fn seek(&mut self, key: impl KeyPrefix<K>) {
+        self.encoded.restart(encode_range::<K>(key..));
+    }
+
+    /// Like [`Iter::seek_back`](crate::Iter::seek_back). With the first elements of a tuple, `next_back` returns the last
+    /// key that has them, or else the one before.
+    pub fn seek_back(&mut self, key: impl KeyPrefix<K>) {
+        self.encoded.restart(encode_range::<K>(..=key));
     }
 }
 

@@ -97,7 +97,7 @@ impl Store {
         let view = self.view()?;
         let mut missing = TypeRecords::default();
         for record in records.iter() {
-            if !record.is_stored(view.get(&record.key)?)? {
+            if !record.is_stored(view.get(&record.key)?.as_deref())? {
                 record.check_entries(&view)?;
                 missing.add(record);
             }
@@ -155,14 +155,15 @@ impl TypeRecord {
     fn look_up(&self, member: &MemberState, view: &engine::View, at: Revision) -> Result<bool> {
         member.check_process()?;
         let failed = |error| member.read_failed(error);
-        if let Some(stored) = self.read(view.contents(), at).map_err(failed)? {
+        if let Some(stored) = self.read(view.contents().verifying_again(), at).map_err(failed)? {
             return self.is_stored(Some(&stored));
         }
         // Entries from before a table's first record have the types of that record.
         let newest = member.reader().view();
-        if let Some(later) = newest.get(&self.key, 0).map_err(failed)? {
+        let contents = newest.contents().verifying_again();
+        if let Some(later) = contents.get(&self.key, 0).map_err(failed)? {
             let first = later.head.create.max(oldest_revision(&newest));
-            self.is_stored(self.read(newest.contents(), first).map_err(failed)?.as_deref())?;
+            self.is_stored(self.read(contents, first).map_err(failed)?.as_deref())?;
         }
         Ok(false)
     }

@@ -55,29 +55,29 @@ pub trait Value: Sized {
     }
 }
 
-/// A [`Value`] that a view can lend without a copy: `&str` for a `String`, and `&[u8]` for a `Vec<u8>`. See
+/// A [`Value`] that a view can lend without a copy: a `Cow<str>` for a `String`, and a `Cow<[u8]>` for a `Vec<u8>`. See
 /// [`ViewTable::get_borrowed`](crate::ViewTable::get_borrowed).
 pub trait BorrowedValue: Value {
-    /// What a read returns. It may refer to the stored bytes.
-    type Borrowed<'a>;
+    /// What a read returns. It may refer to the stored bytes. For compressed ones it is made from [`Value::decode`].
+    type Borrowed<'a>: From<Self>;
 
     /// Like [`Value::decode`].
     fn decode_borrowed(bytes: &[u8]) -> Result<Self::Borrowed<'_>, ValueError>;
 }
 
 impl BorrowedValue for String {
-    type Borrowed<'a> = &'a str;
+    type Borrowed<'a> = Cow<'a, str>;
 
-    fn decode_borrowed(bytes: &[u8]) -> Result<&str, ValueError> {
-        Ok(str::from_utf8(bytes)?)
+    fn decode_borrowed(bytes: &[u8]) -> Result<Cow<'_, str>, ValueError> {
+        Ok(str::from_utf8(bytes)?.into())
     }
 }
 
 impl BorrowedValue for Vec<u8> {
-    type Borrowed<'a> = &'a [u8];
+    type Borrowed<'a> = Cow<'a, [u8]>;
 
-    fn decode_borrowed(bytes: &[u8]) -> Result<&[u8], ValueError> {
-        Ok(bytes)
+    fn decode_borrowed(bytes: &[u8]) -> Result<Cow<'_, [u8]>, ValueError> {
+        Ok(bytes.into())
     }
 }
 

@@ -4,7 +4,7 @@ use super::{AsKey, BorrowedValue, Key, KeyPrefix, Table, TableIter, TableRange, 
 use crate::{Iter, Keys, LeaseId, OwnedIter, Result, View};
 
 /// A [`Table`] within a [`View`]. Its methods are those of the table, at the view's revision and with the types of
-/// that revision. Only those that borrow values make the view keep decompressed copies.
+/// that revision.
 #[derive(Debug)]
 pub struct ViewTable<'v, K, V> {
     view: &'v View,
@@ -24,8 +24,10 @@ impl<K: Key, V: Value> ViewTable<'_, K, V> {
     pub fn get(&self, key: impl AsKey<K>) -> Result<Option<V>> {
         let prefix_bytes = self.check()?;
         let key = self.table.key(key);
-        let decode = |value: &[u8]| self.table.codec.decode_value(&key[prefix_bytes..], value);
-        self.view.with_value(&key, decode)?.transpose()
+        self.view
+            .get(&key)?
+            .map(|value| self.table.codec.decode_value(&key[prefix_bytes..], &value))
+            .transpose()
     }
 
     /// See [`View::contains`].
@@ -78,14 +80,14 @@ impl<K: Key, V: Value> ViewTable<'_, K, V> {
 
 /// # Reads without a copy
 impl<'v, K: Key, V: BorrowedValue> ViewTable<'v, K, V> {
-    /// Like [`ViewTable::get`], but the value is borrowed from the view.
+    /// Like [`ViewTable::get`], but the value is borrowed from the view, unless it is stored compressed.
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;
     /// let names = store.table(graven::TableDefinition::<u64, String>::new("names"))?;
     /// names.put(1, "Ada")?;
     /// let view = store.view()?;
-    /// assert_eq!(view.table(&names).get_borrowed(1)?, Some("Ada"));
+    /// assert_eq!(view.table(&names).get_borrowed(1)?.as_deref(), Some("Ada"));
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn get_borrowed(&self, key: impl AsKey<K>) -> Result<Option<V::Borrowed<'v>>> {
@@ -95,7 +97,7 @@ impl<'v, K: Key, V: BorrowedValue> ViewTable<'v, K, V> {
         self.table.codec.borrow_value(&key[prefix_bytes..], value).map(Some)
     }
 
-    /// Like [`ViewTable::range`], but the values are borrowed from the view.
+    /// Like [`ViewTable::range`], but the values are borrowed from the view, unless they are stored compressed.
     pub fn range_borrowed(
         &self,
         range: impl Into<TableRange<K>>,

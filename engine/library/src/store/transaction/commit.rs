@@ -19,7 +19,6 @@ use super::{Mode, State, Transaction, exclusive_commit};
 use crate::member::{self, Request};
 use crate::store::{Loads, Store};
 use crate::thresholds::MAX_PENDING_BYTES;
-use crate::view::recent_reads;
 use crate::{Batch, Condition, Error, Result, Revision};
 
 thread_local! {
@@ -73,7 +72,6 @@ impl Store {
     /// end of a lease.
     pub(in crate::store) fn begin_write(&self, phase: Phase) -> Result<InFlight<'_>> {
         self.check_may_write()?;
-        recent_reads::verify_for_write(&self.member.shared, &[], &[])?;
         Ok(self.sequencer.phases.enter(phase))
     }
 
@@ -381,7 +379,7 @@ fn is_current(txn: &Transaction, pending: &Pending) -> Result<bool> {
     let newest = txn.store.view()?.verifying();
     // A batch is visible shortly before it is finished, so the transaction may have read it from its view.
     for (key, value) in reads.among(&pending.values) {
-        if txn.view().get(key)? != value {
+        if txn.view().get(key)?.as_deref() != value {
             return Ok(false);
         }
     }

@@ -118,9 +118,9 @@ impl<'t> DirectScan<'t> {
             }
             let value = match self.copied {
                 Copied::Entries => item.read_key_value(&mut self.buffer).map_err(failed)?.value,
-                Copied::OnlyKeys => &[],
+                Copied::OnlyKeys => Cow::default(),
             };
-            return Ok(Step::Key(take(Cow::Borrowed(item.key), Cow::Borrowed(value))));
+            return Ok(Step::Key(take(Cow::Borrowed(item.key), value)));
         }
     }
 

@@ -10,7 +10,6 @@ use super::writes::{Write, Writes};
 use super::{Mode, State, Transaction};
 use crate::key_range::around_keys;
 use crate::member::{KeyWriter, Request};
-use crate::view::recent_reads;
 use crate::{Result, Revision};
 
 /// What a commit has passed to the tree, for the retention.
@@ -34,7 +33,6 @@ impl Transaction {
 
 /// Makes a transaction with writes exclusive if it is not, and commits it.
 pub(super) fn commit(txn: Transaction) -> Result<Revision> {
-    recent_reads::verify_for_write(&txn.store.member.shared, &[], &[])?;
     let is_small = {
         let mut state = txn.state();
         txn.become_exclusive(&mut state)?;

@@ -211,7 +211,7 @@ impl AscendingPuts {
         while let Some(item) = keys.try_next()? {
             if item.head.modified == revision {
                 let put = item.read_key_value(&mut buffer)?;
-                if copy(put.key, put.value).is_break() {
+                if copy(put.key, &put.value).is_break() {
                     break;
                 }
             }

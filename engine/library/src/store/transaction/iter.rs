@@ -14,6 +14,7 @@ use super::direct::{DirectScan, Step};
 use super::range_set::half_open;
 use super::{State, Transaction};
 use crate::key_range::nan_error;
+use crate::seek::{Restart, part_of, seek_methods};
 use crate::thresholds::MERGED_KEYS_PER_ATTEMPT;
 use crate::view::owned_iter::{Copied, Side, beyond};
 use crate::{Error, KeyRange, LeaseId, Result, reserved};
@@ -26,6 +27,9 @@ use crate::{Error, KeyRange, LeaseId, Result, reserved};
 #[must_use = "iterators are lazy"]
 pub struct TransactionIter<'t> {
     txn: &'t Transaction,
+    /// The range with which it was made. `None` if that was with an error.
+    original: Option<engine::KeyRange>,
+    /// The part of it that the last seek has left.
     whole: engine::KeyRange,
     /// The part that neither side has reached, if any. It includes the keys that `direct` has passed.
     rest: Option<engine::KeyRange>,
@@ -48,6 +52,7 @@ impl<'t> TransactionIter<'t> {
         let whole = rest.clone().unwrap_or(range.0);
         TransactionIter {
             txn,
+            original: failure.is_none().then(|| whole.clone()),
             whole,
             rest,
             direct: None,
@@ -62,9 +67,11 @@ impl<'t> TransactionIter<'t> {
     pub(in crate::store) fn without_prefix(self, hidden_bytes: Result<usize>) -> TransactionIter<'t> {
         match hidden_bytes {
             Ok(hidden_bytes) => TransactionIter { hidden_bytes, ..self },
-            Err(error) => TransactionIter { rest: None, failure: Some(error), ..self },
+            Err(error) => TransactionIter { original: None, rest: None, failure: Some(error), ..self },
         }
     }
+
+    seek_methods!();
 
     #[inline]
     fn step(&mut self, side: Side) -> Result<Option<Pair>> {
@@ -170,6 +177,16 @@ fn record(state: &mut State, side: Side, range: engine::KeyRange) {
         }
     );
     state.reads.add_range(range);
+}
+
+impl Restart for TransactionIter<'_> {
+    fn restart(&mut self, part: KeyRange) {
+        let Some(original) = &self.original else { return };
+        self.failure = part.has_nan().then(nan_error);
+        self.whole = part_of(original, self.hidden_bytes, part);
+        self.rest = half_open(self.whole.clone()).filter(|_| self.failure.is_none());
+        (self.direct, self.merged_keys) = (None, 0);
+    }
 }
 
 impl Iterator for TransactionIter<'_> {
@@ -280,6 +297,14 @@ impl Transaction {
 impl<'t> TransactionKeys<'t> {
     pub(in crate::store) fn new(pairs: TransactionIter<'t>) -> TransactionKeys<'t> {
         TransactionKeys(TransactionIter { copied: Copied::OnlyKeys, ..pairs })
+    }
+
+    seek_methods!();
+}
+
+impl Restart for TransactionKeys<'_> {
+    fn restart(&mut self, part: KeyRange) {
+        self.0.restart(part);
     }
 }
 

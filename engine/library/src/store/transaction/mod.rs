@@ -60,7 +60,6 @@ use engine::End;
 
 use super::Store;
 use crate::type_record::TypeRecords;
-use crate::view::recent_reads;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View, reserved};
 pub(super) use commit::Sequencer;
 use cursor::Cursors;
@@ -243,11 +242,9 @@ impl Transaction {
         if let Some(pending) = self.pending_value(key) {
             return Ok(pending.map(<[u8]>::to_vec));
         }
-        // A clone keeps no decompressed value afterward.
-        let view = self.view().clone();
-        let entry = view.entry(key)?;
-        state.reads.add_lease(key, entry.and_then(|entry| entry.lease));
-        Ok(entry.map(|entry| entry.value.to_vec()))
+        let entry = self.view().entry(key)?;
+        state.reads.add_lease(key, entry.as_ref().and_then(|entry| entry.lease));
+        Ok(entry.map(|entry| entry.value.into_owned()))
     }
 
     /// Copies of the keys and values of a range, in both directions. Only the part that the iterator has reached counts
@@ -371,7 +368,7 @@ impl Transaction {
     fn write<T>(&self, change: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
         let mut state = self.checked_state()?;
         self.write_count.store(self.write_count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
-        let result = recent_reads::verify_older(&self.store.member.shared).and_then(|()| change(&mut state));
+        let result = change(&mut state);
         if let Err(error) = &result {
             state.failure = Some(error.clone());
         }

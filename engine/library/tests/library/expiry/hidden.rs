@@ -82,7 +82,7 @@ fn every_put_of_an_expired_key_creates_it_anew() {
 
         let view = store.view().unwrap();
         let entry = view.entry("a/token").unwrap().unwrap();
-        assert_eq!((entry.value, entry.version, entry.lease), (&b"new"[..], 1, None), "put {number}");
+        assert_eq!((&*entry.value, entry.version, entry.lease), (&b"new"[..], 1, None), "put {number}");
         assert_eq!(watcher.recv().unwrap()[0].value(), None, "put {number}");
     }
 }

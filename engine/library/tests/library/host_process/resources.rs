@@ -69,7 +69,10 @@ fn a_store_grows_beside_views_and_its_address_space_follows() {
         let taken = address_space() - before;
         assert!((24 * MIB..400 * MIB).contains(&taken), "{taken} bytes");
         for (key, view) in (0..).zip(&views) {
-            assert!(view.get([key]).unwrap() == Some(value(key)) && view.count(..) == Ok(u64::from(key) + 1));
+            assert!(
+                view.get([key]).unwrap().as_deref() == Some(value(key))
+                    && view.count(..) == Ok(u64::from(key) + 1)
+            );
         }
     });
 }

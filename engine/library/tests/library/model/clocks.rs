@@ -293,7 +293,7 @@ fn check_view(view: &View, live: &[String]) {
     assert_eq!(Vec::from_iter(view.range(..).map(|entry| text(entry.unwrap().key))), live);
     assert!(view.keys(..).rev().map(|key| text(&key.unwrap())).eq(live.iter().rev().cloned()));
     let mut scanned = 0;
-    let count = |_: graven::Entry<'_>| {
+    let count = |_: graven::ViewEntry<'_>| {
         scanned += 1;
         std::ops::ControlFlow::<()>::Continue(())
     };

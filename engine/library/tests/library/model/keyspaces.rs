@@ -83,11 +83,16 @@ impl Test<'_> {
         assert_eq!(within.count(range.real()), Ok(expected.len() as u64), "{range:?}");
         let entries: Vec<_> = within.range(range.real()).map(Result::unwrap).collect();
         assert!(
-            entries.iter().map(|entry| (prefixed(entry.key), Record::of(*entry))).eq(expected),
+            entries.iter().map(|entry| (prefixed(entry.key), Record::of(entry.clone()))).eq(expected),
             "{range:?}"
         );
         assert!(within.keys(range.real()).map(Result::unwrap).eq(entries.iter().map(|entry| entry.key)));
-        entries.iter().for_each(|entry| assert_eq!(within.entry(entry.key), Ok(Some(*entry))));
+        entries.iter().for_each(|entry| assert_eq!(within.entry(entry.key), Ok(Some(entry.clone()))));
+        let (key, mut keys) = (self.inputs.key_or_empty(), within.keys(range.real()));
+        keys.seek(&key);
+        assert!(
+            keys.map(Result::unwrap).eq(entries.iter().map(|entry| entry.key).filter(|own| **own >= *key))
+        );
 
         let has_keys = self.model.now().keys().any(|key| key.starts_with(PREFIX));
         assert_eq!(store.keyspaces().unwrap(), Vec::from_iter(has_keys.then_some(NAME)));

@@ -306,12 +306,12 @@ impl<'o> Test<'o> {
         let key = self.inputs.key_or_empty();
         let expected = self.model.at(view.revision()).get(&key);
         assert_eq!(view.entry(&key).unwrap().map(Record::of).as_ref(), expected);
-        assert_eq!(view.get(&key).unwrap(), expected.map(|record| &*record.value));
+        assert_eq!(view.get(&key).unwrap().as_deref(), expected.map(|record| &*record.value));
         let some = Vec::from_iter(self.model.at(view.revision()).iter().rev().take(5));
         let keys = Vec::from_iter(some.iter().map(|(key, _)| &key[..]).chain([&key[..]]));
         let records = some.iter().map(|(_, record)| Some(*record)).chain([expected]);
         let values = Vec::from_iter(records.map(|record| record.map(|record| &*record.value)));
-        assert_eq!(view.get_many(&keys).unwrap(), values);
+        assert_eq!(Vec::from_iter(view.get_many(&keys).unwrap().iter().map(Option::as_deref)), values);
         assert_eq!(view.contains(&key), Ok(expected.is_some()));
 
         let range = self.inputs.range();
@@ -325,6 +325,17 @@ impl<'o> Test<'o> {
         let mut copies = view.clone().into_range(range.real());
         let backward = [0.0, 0.5, 1.0][self.inputs.0.random_range(0..3)];
         for _ in 0..expected.len() + 2 {
+            if self.inputs.0.random_ratio(1, 16) {
+                let (key, is_backward) = (self.inputs.key_or_empty(), self.inputs.0.random());
+                if is_backward {
+                    entries.seek_back(&key);
+                    copies.seek_back(&key);
+                } else {
+                    entries.seek(&key);
+                    copies.seek(&key);
+                }
+                expected = self.model.range(&range.after_seek(&key, is_backward), view.revision()).into();
+            }
             let (found, copy, wanted) = match self.inputs.0.random_bool(backward) {
                 true => (entries.next_back(), copies.next_back(), expected.pop_back()),
                 false => (entries.next(), copies.next(), expected.pop_front()),

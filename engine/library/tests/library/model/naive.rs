@@ -23,9 +23,9 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn of(entry: Entry<'_>) -> Record {
+    pub(super) fn of(entry: Entry<'_, impl Into<Vec<u8>>>) -> Record {
         let Entry { value, create_revision, mod_revision, version, lease, .. } = entry;
-        Record { value: value.into(), create_revision, mod_revision, version, lease }
+        Record { value: value.into().into(), create_revision, mod_revision, version, lease }
     }
 }
 
@@ -45,6 +45,25 @@ impl Range {
             Range::Prefix(prefix) => key.starts_with(prefix),
             Range::Bounds(start, end) => (start.clone(), end.clone()).contains(key),
         }
+    }
+
+    /// What an iterator has left after `seek` or `seek_back`.
+    pub(super) fn after_seek(&self, key: &Key, is_backward: bool) -> Range {
+        let (mut start, mut end) = match self.clone() {
+            Range::Key(key) => (Bound::Included(key.clone()), Bound::Included(key)),
+            Range::Prefix(prefix) => {
+                let last = prefix.iter().rposition(|byte| *byte != u8::MAX);
+                let above = last.map(|last| [&prefix[..last], &[prefix[last] + 1]].concat());
+                (Bound::Included(prefix), above.map_or(Bound::Unbounded, Bound::Excluded))
+            }
+            Range::Bounds(start, end) => (start, end),
+        };
+        if is_backward && (Bound::Unbounded, end.clone()).contains(key) {
+            end = Bound::Included(key.clone());
+        } else if !is_backward && (start.clone(), Bound::Unbounded).contains(key) {
+            start = Bound::Included(key.clone());
+        }
+        Range::Bounds(start, end)
     }
 
     pub(super) fn real(&self) -> KeyRange {

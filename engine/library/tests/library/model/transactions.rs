@@ -207,10 +207,11 @@ impl Test<'_> {
         let mut written = Written { contents, writes, has_writes };
         let range = self.inputs.range();
         let within = keyspace.map(|keyspace| real.keyspace(keyspace));
-        let (mut found, range) = match &within {
+        let (mut found, whole) = match &within {
             Some(within) => (within.range(range.real()), range.prefixed()),
             None => (real.range(range.real()), range),
         };
+        let mut range = whole.clone();
         // The part that neither side has reached.
         let mut rest = Some((Bound::<Key>::Unbounded, Bound::<Key>::Unbounded));
         let backward = [0.0, 0.5, 1.0][self.inputs.0.random_range(0..3)];
@@ -223,6 +224,16 @@ impl Test<'_> {
             }
 
             let is_backward = self.inputs.0.random_bool(backward);
+            if self.inputs.0.random_ratio(1, 8) {
+                let key = self.inputs.key_or_empty();
+                if is_backward {
+                    found.seek_back(&key)
+                } else {
+                    found.seek(&key)
+                }
+                range = whole.after_seek(&if keyspace.is_some() { prefixed(&key) } else { key }, is_backward);
+                rest = Some((Bound::Unbounded, Bound::Unbounded));
+            }
             let is_left =
                 |key: &Key| range.contains(key) && rest.as_ref().is_some_and(|rest| rest.contains(key));
             let mut expected = written.contents.iter().filter(|(key, _)| is_left(key));

@@ -211,11 +211,11 @@ fn a_view_lends_strings_and_bytes() {
     files.put(1, b"bytes").unwrap();
 
     let view = store.view().unwrap();
-    let text: &str = view.table(&jobs).get_borrowed(("a", 1)).unwrap().unwrap();
-    assert!(std::ptr::eq(text.as_bytes(), view.get(jobs.key(("a", 1))).unwrap().unwrap()));
+    let text = view.table(&jobs).get_borrowed(("a", 1)).unwrap().unwrap();
+    assert!(std::ptr::eq(text.as_bytes(), &*view.get(jobs.key(("a", 1))).unwrap().unwrap()));
     assert!(matches!(view.table(&jobs).get_borrowed(("a", 2)), Err(Error::Decode { .. })));
     assert_eq!(view.table(&jobs).get_borrowed(("a", 3)), Ok(None));
-    assert_eq!(Vec::from_iter(view.table(&files).range_borrowed(..)), [Ok((1, &b"bytes"[..]))]);
+    assert_eq!(Vec::from_iter(view.table(&files).range_borrowed(..)), [Ok((1, b"bytes".into()))]);
 }
 
 #[test]

@@ -101,7 +101,8 @@ fn any_call_after_a_direct_load_keeps_all_its_puts() {
 
         let view = store.view().unwrap();
         assert_eq!(view.count(..), Ok(u64::from(KEYS) + 1));
-        (0..KEYS).for_each(|number| assert_eq!(view.get(key(number)), Ok(Some(value(number).as_bytes()))));
+        (0..KEYS)
+            .for_each(|number| assert_eq!(view.get(key(number)), Ok(Some(value(number).as_bytes().into()))));
         assert_eq!(view.entry("row/01500 between").unwrap().unwrap().mod_revision, earlier);
     }
 }

@@ -168,7 +168,7 @@ impl Tree {
 
             job.holes.reserve(PageRange::new(hole, range.pages));
             let copy = self.copy_span(span)?;
-            self.retire_span(SpanRef::File(span))?;
+            self.retire_span(job.position.bucket(), SpanRef::File(span))?;
             edit::set_span(self.pages.page_mut(leaf), index, SpanRef::Arena(copy));
             self.count_waiting(job.position.bucket(), copy);
             copied += range.pages as usize;

@@ -1,7 +1,7 @@
 //! A read costs what it returns, whatever the store has been through. The cost is the number of pages that it verifies.
 
 use super::*;
-use crate::tests::PAGE_VISITS;
+use crate::count_work;
 
 const KEYS: u32 = 20_000;
 const SHAPE: BaseShape = BaseShape {
@@ -178,7 +178,7 @@ fn the_first_key_costs_the_same_after_any_deletions() {
     }
 }
 
-/// The visits of tree pages count the searches, and each lookup.
+/// Each search visits dozens of pages. The scan itself visits 3,000 rows of the runs.
 #[test]
 fn a_scan_over_many_short_gaps_makes_few_searches() {
     for is_blind in [false, true] {
@@ -192,9 +192,8 @@ fn a_scan_over_many_short_gaps_makes_few_searches() {
 
         let view = store.reader().view();
         let range = KeyRange::between(b"0", Some(b"9"));
-        PAGE_VISITS.set(0);
-        assert_eq!(view.range(&range, 0).key_values().flatten().count(), KEYS as usize / 20);
-        let visits = PAGE_VISITS.get();
-        assert!(visits < 1000, "{visits} visits");
+        let (keys, work) = count_work(|| view.range(&range, 0).key_values().flatten().count());
+        assert_eq!(keys, KEYS as usize / 20);
+        assert!(work.pages < 4000, "{work:?}");
     }
 }

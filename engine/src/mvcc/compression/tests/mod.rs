@@ -364,6 +364,11 @@ fn only_slices_of_the_view_keep_values_in_memory() {
         values.map(|found| found.unwrap().unwrap().value),
         [100, 101, 100].map(|number| similar(1, number))
     );
+    assert_eq!(view.retained.len(), 0);
+    for number in [100, 101, 100] {
+        let key = format!("pod/{number}");
+        assert_eq!(view.get(key.as_bytes(), 0).unwrap().unwrap().value().unwrap(), similar(1, number));
+    }
     assert_eq!((view.retained.len(), view.clone().retained.len()), (2, 0));
 }
 

@@ -93,7 +93,7 @@ impl<'a> Pages<'a> {
                 key: Bytes::copy_from_slice(item.key),
                 value: match self.keys_only {
                     true => Bytes::new(),
-                    false => Bytes::copy_from_slice(item.read_key_value(&mut Vec::new())?.value),
+                    false => Bytes::copy_from_slice(&item.read_key_value(&mut Vec::new())?.value),
                 },
                 create_revision: item.head.create,
                 mod_revision: item.head.modified,
