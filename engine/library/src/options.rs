@@ -192,7 +192,7 @@ impl Options {
     /// rises to at most half of the memory for an index that then fits. In a [shared](Options::shared) store, the limit
     /// is at most 16 MiB.
     ///
-    /// Up to a quarter of the limit is for tables of keys, which make gets and short ranges two to three times as fast. They
+    /// Up to a quarter of the limit is for tables of keys, which make gets and short ranges about twice as fast. They
     /// take up to 25 bytes for each key that is read often. Only deletions can take the changes and the tables beyond the limit.
     ///
     /// A write whose changes would take more than a quarter of the limit goes directly to the database. The limit does not

@@ -38,7 +38,8 @@ pub(crate) fn part_of(whole: &engine::KeyRange, hidden_bytes: usize, part: KeyRa
 macro_rules! seek_methods {
     () => {
         /// Moves forward or backward, so that `next` returns the first key from `key` on. The iterator then has the keys
-        /// of its whole range from there on, also after its end or an error. See [`Iter`](crate::Iter#seeking).
+        /// of its whole range from there on, so this undoes all earlier steps and seeks at both ends, and an error.
+        /// `key` has the form of the returned keys, and may lie outside of the range. See [`Iter`](crate::Iter#seeking).
         pub fn seek(&mut self, key: impl AsRef<[u8]>) {
             $crate::seek::Restart::restart(self, (key.as_ref()..).into());
         }

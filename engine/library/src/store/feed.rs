@@ -118,7 +118,8 @@ impl<W> Feed<W> {
     }
 
     /// Records that the events up to `revision` are processed, and releases their history. This is as durable as a put,
-    /// and takes no revision. An earlier revision than the last acknowledged one changes nothing.
+    /// and takes no revision. An earlier revision than the last acknowledged one changes nothing. If the handle has not yet
+    /// returned some of those events, it may still return some of them, and skip the others. Open the feed again to skip all.
     ///
     /// [`Transaction::acknowledge`] does it atomically with other writes.
     pub fn acknowledge(&self, revision: Revision) -> Result<()> {

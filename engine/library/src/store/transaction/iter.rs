@@ -23,7 +23,8 @@ use crate::{Error, KeyRange, LeaseId, Result, reserved};
 /// `rev()`. It ends after an error.
 ///
 /// It borrows the transaction, so meanwhile only a [`TransactionKeyspace`](crate::TransactionKeyspace) can write. The
-/// iterator then sees the writes in the part of its range that it has not reached.
+/// iterator then sees the writes in the part of its range that it has not reached. The keys that a seek skips do not count
+/// as read.
 #[must_use = "iterators are lazy"]
 pub struct TransactionIter<'t> {
     txn: &'t Transaction,
