@@ -146,7 +146,9 @@ mod tests {
             (
                 |tree, _| {
                     let Some(PageRef::Arena { slot, .. }) = tree.working.root(KEYS).page else { panic!() };
-                    header::set_unused_bytes(tree.pages.page_mut(slot), 1);
+                    let bytes = tree.pages.page_mut(slot);
+                    let cells_start = Page::new(bytes).cells_start();
+                    header::set_cells_start(bytes, cells_start - 1);
                 },
                 "cell sizes do not match",
             ),

@@ -2,6 +2,8 @@
 //!
 //! An edited page has a valid structure, its header is at the start, and it has no patches.
 
+use base::mutants::fault;
+
 use super::build::Entry;
 use super::cell::{self, FIXED_OFFSET, LEAF_SUFFIX_OFFSET, POINTER_BYTES, key_prefix};
 use super::header::{self, HEADER_BYTES};
@@ -187,6 +189,8 @@ pub(crate) fn copy(page: Page<'_>, into: &mut PageBytes) {
 
 /// Like [`copy`], but no removed cell is left. A flipped bit in a pointer could lead to one, which may be intact by itself.
 pub(crate) fn copy_for_file(page: Page<'_>, into: &mut PageBytes) {
+    fault!(ErasureFault::WritesUnusedBytes, return copy(page, into));
+    fault!(ErasureFault::KeepsUnusedBytes, return copy(page, into));
     copy_with(page, into, 1);
 }
 

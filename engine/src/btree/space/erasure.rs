@@ -2,7 +2,7 @@
 //!
 //! | where such bytes remain | how they are removed |
 //! |---|---|
-//! | the unused parts of a live page | the page is built again from its entries |
+//! | the unused parts of a live page that an earlier release has written | the page is built again from its entries |
 //! | a separator, which began a key that is gone | it is replaced with the start of the first key to its right |
 //! | free pages, and the file beyond the free map | they are overwritten with zeros |
 //! | pages that only a view or the last checkpoint refers to | the same, once they are free |

@@ -286,6 +286,8 @@ fn no_mark_remains_and_the_search_finds_each_part_that_is_left_out() {
     use ErasureFault::{KeepsDictionaries, KeepsFreePages, KeepsSeparators, KeepsUnusedBytes};
     let erase_beside_writes = |seed| erase_beside_writes(seed, Place::YoungLayer);
     on_all_cores(harness::test_size::seeds(0..by_size(2, 2, 400)), erase_beside_writes).unwrap();
+    ErasureFault::WritesUnusedBytes.plant();
+    erase_beside_writes(0).unwrap();
     for fault in [KeepsDictionaries, KeepsUnusedBytes, KeepsSeparators, KeepsFreePages] {
         fault.plant();
         assert!(erase_beside_writes(0).is_err(), "{fault:?} was not found");

@@ -67,7 +67,9 @@ pub enum ReplayFault {
 pub enum ErasureFault {
     /// The dictionaries are not replaced.
     KeepsDictionaries,
-    /// The unused parts of live pages are not cleared.
+    /// Pages reach the file with their unused parts, as in earlier releases. An erasure must clear them.
+    WritesUnusedBytes,
+    /// The same, and they are not cleared.
     KeepsUnusedBytes,
     /// The separators that came from deleted keys are not replaced.
     KeepsSeparators,
