@@ -1,12 +1,11 @@
 //! A key with its value and metadata.
 
-use std::borrow::Cow;
 use std::fmt;
 
 use api::mvccpb::KeyValue;
 use engine::KeyValueRef;
 
-use crate::{LeaseId, Revision};
+use crate::{LeaseId, Revision, ViewValue};
 
 /// A key with its value and metadata, borrowed from an [`Event`](crate::Event). A view returns a [`ViewEntry`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,19 +26,19 @@ pub struct Entry<'a, V = &'a [u8]> {
 }
 
 /// An [`Entry`] that is borrowed from a [`View`](crate::View). It owns its value if that is stored compressed.
-pub type ViewEntry<'a> = Entry<'a, Cow<'a, [u8]>>;
+pub type ViewEntry<'a> = Entry<'a, ViewValue<'a>>;
 
 impl<'a> ViewEntry<'a> {
     #[inline]
     pub(crate) fn from_stored(stored: KeyValueRef<'a>) -> ViewEntry<'a> {
-        Entry { value: stored.value, ..Entry::without_value(stored.key, stored.head) }
+        Entry { value: ViewValue(stored.value), ..Entry::without_value(stored.key, stored.head) }
     }
 
     #[inline]
     pub(crate) fn without_value(key: &'a [u8], head: engine::Head) -> ViewEntry<'a> {
         Entry {
             key,
-            value: Cow::Borrowed(&[]),
+            value: ViewValue::default(),
             create_revision: head.create,
             mod_revision: head.modified,
             version: head.version,

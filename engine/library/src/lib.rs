@@ -80,6 +80,7 @@ pub use thresholds::{MAX_PENDING_BYTES, TABLE as THRESHOLDS};
 pub use view::View;
 pub use view::iter::Iter;
 pub use view::owned_iter::{Keys, OwnedEntry, OwnedIter};
+pub use view::value::ViewValue;
 pub use watch::{Event, Watcher};
 
 /// A point in the store's history. A new store is at revision 1, and each write that changes a key adds 1. These are

@@ -12,7 +12,6 @@ mod stats;
 pub(crate) mod table;
 mod transaction;
 
-use std::borrow::Cow;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -152,7 +151,7 @@ impl Store {
     fn get_unless_expired(&self, key: &[u8], table: Option<&TypeRecord>) -> Result<Option<Vec<u8>>> {
         let view = self.view()?;
         self.check_view(view.stored(), table)?;
-        Ok(view.get(key)?.map(Cow::into_owned))
+        Ok(view.get(key)?.map(Vec::from))
     }
 
     /// Call it before reading the newest view.

@@ -2,8 +2,8 @@
 
 pub(crate) mod iter;
 pub(crate) mod owned_iter;
+pub(crate) mod value;
 
-use std::borrow::Cow;
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -12,7 +12,9 @@ use engine::{Contents, KeyValueRef};
 use state::lost_revisions::LostRevisions;
 
 use crate::member::{Expired, Hold, MemberState, oldest_revision};
-use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, ViewEntry, reserved};
+use crate::{
+    Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, ViewEntry, ViewValue, reserved,
+};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
 ///
@@ -23,7 +25,7 @@ use crate::{Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revi
 /// A view of the current state lacks the keys that had expired when it was made, even if their deletion has no revision
 /// yet. It keeps those that expire later.
 ///
-/// A value is a [`Cow`]: one that is stored compressed is decompressed for each read, and is owned by the result. So a
+/// A value is a [`ViewValue`]: one that is stored compressed is decompressed for each read, and is owned by the result. So a
 /// view keeps nothing of what it has returned.
 ///
 /// ```
@@ -110,7 +112,7 @@ impl View {
 
     /// The value of a key.
     #[inline]
-    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Cow<'_, [u8]>>> {
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<ViewValue<'_>>> {
         let found = self.find(|contents| {
             contents.get_for_value(key.as_ref(), self.revision)?.map(|item| item.key_value()).transpose()
         });
@@ -154,13 +156,16 @@ impl View {
     /// assert_eq!(view.get_many(&["fruit/apple", "fruit/lime"])?, [None, Some(b"green".into())]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Cow<'_, [u8]>>>> {
+    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<ViewValue<'_>>>> {
         self.member.check_process()?;
         self.member.expire_verifications();
         let keys: Vec<&[u8]> = keys.iter().map(K::as_ref).collect();
         let found =
             self.contents().get_many(&keys, self.revision).map_err(|error| self.read_failed(error))?;
-        found.into_iter().map(|stored| Ok(self.unless_hidden(stored)?.map(|stored| stored.value))).collect()
+        found
+            .into_iter()
+            .map(|stored| Ok(self.unless_hidden(stored)?.map(|stored| ViewValue(stored.value))))
+            .collect()
     }
 
     /// Whether a key exists. Like [`View::keys`], this reads no value.

@@ -1,6 +1,5 @@
 //! The iterators that own their view: over entries, and over keys without reading a value.
 
-use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt;
 use std::iter::FusedIterator;
@@ -391,7 +390,7 @@ impl Group {
         let value = if value.len() <= MAX_SHORT_VALUE_BYTES.get() {
             Value::Short(self.append(&value))
         } else {
-            crossed!(MAX_SHORT_VALUE_BYTES, let value = Cow::from(&value[1..]));
+            crossed!(MAX_SHORT_VALUE_BYTES, let value = crate::ViewValue::from(&value[1..]));
             Value::Long(value.into_owned())
         };
         self.entries.push_back(BufferedEntry { key, value, metadata });

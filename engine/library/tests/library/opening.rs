@@ -95,7 +95,7 @@ fn a_read_only_store_rejects_writes_and_changes_no_file() {
     ] {
         assert!(matches!(result, Err(Error::ReadOnly { .. })), "{result:?}");
     }
-    assert_eq!(store.view_at(2).unwrap().get("key"), Ok(Some(b"old".into())));
+    assert_eq!(store.view_at(2).unwrap().get("key").unwrap().unwrap(), b"old");
     assert_eq!(second.lease_keys(lease).unwrap(), [b"key"]);
     assert_eq!((store.sync(), store.close(), second.close()), (Ok(()), Ok(()), Ok(())));
     assert!(files_in(dir.path()) == before);

@@ -65,7 +65,7 @@ fn replace_all_pages(store: &Store, round: u64) {
 /// The invariant: all values belong to one round, which is returned.
 fn round_of(view: &View) -> Result<u64, String> {
     let round = view.get("round").map_err(|error| error.to_string())?.ok_or("no round")?;
-    let round = u64::from_be_bytes(round[..].try_into().map_err(|_| "a malformed round")?);
+    let round = u64::from_be_bytes(round.try_into().map_err(|_| "a malformed round")?);
     let mut key = 0;
     let scanned = view.scan("key/".."key0", |entry| {
         if entry.value != value(round, key) {

@@ -1,7 +1,5 @@
 //! Views and their iterators, over more keys than the model test has.
 
-use std::borrow::Cow;
-
 use graven::{Batch, Store};
 
 use crate::setup::{new_store, small};
@@ -48,7 +46,10 @@ fn a_view_keeps_no_value_that_it_has_decompressed() {
     for (key, entry) in (0..KEYS).zip(view.range(..)) {
         let found = view.get(key.to_be_bytes()).unwrap().unwrap();
         for found in [entry.unwrap().value, found] {
-            assert!(matches!(found, Cow::Owned(bytes) if bytes == value(key).as_bytes()), "{key}");
+            assert_eq!(found, value(key).as_bytes());
+            let address = found.as_ptr();
+            let owned = found.into_owned();
+            assert_eq!(owned.as_ptr(), address, "the value of {key} owns its bytes");
         }
     }
 }

@@ -2,7 +2,6 @@
 
 mod transaction;
 
-use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use super::Store;
 use crate::member::MemberState;
 use crate::{
     Batch, Entry, Error, Iter, KeyRange, Keys, LeaseId, OwnedIter, Result, Revision, View, ViewEntry,
-    Watcher, reserved,
+    ViewValue, Watcher, reserved,
 };
 
 pub use transaction::TransactionKeyspace;
@@ -339,7 +338,7 @@ impl View {
 
 impl<'v> ViewKeyspace<'v> {
     /// See [`View::get`].
-    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Cow<'v, [u8]>>> {
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<ViewValue<'v>>> {
         Ok(self.entry(key)?.map(|entry| entry.value))
     }
 
@@ -351,7 +350,7 @@ impl<'v> ViewKeyspace<'v> {
     }
 
     /// See [`View::get_many`].
-    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Cow<'v, [u8]>>>> {
+    pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<ViewValue<'v>>>> {
         self.prefix_bytes()?;
         let keys: Vec<_> = keys.iter().map(|key| self.keyspace.key(key)).collect();
         self.view.get_many(&keys)

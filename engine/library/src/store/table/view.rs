@@ -94,7 +94,7 @@ impl<'v, K: Key, V: BorrowedValue> ViewTable<'v, K, V> {
         let prefix_bytes = self.check()?;
         let key = self.table.key(key);
         let Some(value) = self.view.get(&key)? else { return Ok(None) };
-        self.table.codec.borrow_value(&key[prefix_bytes..], value).map(Some)
+        self.table.codec.borrow_value(&key[prefix_bytes..], value.0).map(Some)
     }
 
     /// Like [`ViewTable::range`], but the values are borrowed from the view, unless they are stored compressed.
@@ -105,7 +105,7 @@ impl<'v, K: Key, V: BorrowedValue> ViewTable<'v, K, V> {
         let entries = self.view.range(self.table.key_range(range)).without_prefix(self.check());
         TableIter::new(entries, &self.table.codec, |codec, entry| {
             let entry = entry?;
-            Ok((codec.decode_key(entry.key)?, codec.borrow_value(entry.key, entry.value)?))
+            Ok((codec.decode_key(entry.key)?, codec.borrow_value(entry.key, entry.value.0)?))
         })
     }
 }
