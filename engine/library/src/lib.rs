@@ -46,6 +46,7 @@ mod store;
 mod thresholds;
 mod type_record;
 mod view;
+mod view_value;
 mod watch;
 
 #[cfg(feature = "server")]
@@ -80,7 +81,7 @@ pub use thresholds::{MAX_PENDING_BYTES, TABLE as THRESHOLDS};
 pub use view::View;
 pub use view::iter::Iter;
 pub use view::owned_iter::{Keys, OwnedEntry, OwnedIter};
-pub use view::value::ViewValue;
+pub use view_value::ViewValue;
 pub use watch::{Event, Watcher};
 
 /// A point in the store's history. A new store is at revision 1, and each write that changes a key adds 1. These are

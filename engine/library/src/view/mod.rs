@@ -2,7 +2,6 @@
 
 pub(crate) mod iter;
 pub(crate) mod owned_iter;
-pub(crate) mod value;
 
 use std::fmt;
 use std::ops::ControlFlow;
